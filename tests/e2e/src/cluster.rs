@@ -93,13 +93,13 @@ impl Cluster {
 
     /// When the test registry refuses a pull, containerd would otherwise look up and contact the image's own registry.
     fn disable_registry_fallback(&self) -> anyhow::Result<()> {
-        let url = format!("http://{}", coxswain::cluster::REGISTRY);
+        let url = format!("http://{}", coxswain::cluster::TEST_REGISTRY);
         for node in std::fs::read_dir(self.dir().join("nodes"))? {
             let path = node?.path().join("certs.d/_default/hosts.toml");
-            host_setup::files::ensure(
+            host_setup::files::write_if_changed(
                 &path,
                 &format!("server = {url:?}\n[host.{url:?}]\n"),
-                host_setup::files::PUBLIC,
+                host_setup::files::PUBLIC_MODE,
             )?;
         }
         Ok(())

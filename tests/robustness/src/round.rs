@@ -47,7 +47,7 @@ async fn attempt(plan: &Plan, cluster: &Cluster<'_>) -> (Option<History>, Result
     let (history, revision) = match finished {
         Ok(finished) => finished,
         Err(error) => {
-            let history = History { operations: recorder.take(), ..History::default() };
+            let history = History { operations: recorder.take_operations(), ..History::default() };
             return (Some(history), disturbed.and(healed).and(Err(error)));
         }
     };

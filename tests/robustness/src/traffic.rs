@@ -7,7 +7,7 @@ use anyhow::{Context, Result, bail};
 use history::{At, History, Keys, Outcome, Range, Request, Watch};
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
-use recorder::observer::{End, observe, resumed, watches};
+use recorder::observer::{WatchEnd, initial_watches, observe, resumed_watch};
 use recorder::{Recorder, TICKS_PER_SECOND, Worker};
 use tokio::sync::watch;
 use tokio::task::JoinSet;
@@ -54,8 +54,8 @@ async fn work(number: u32, seed: u64, mut all: Everyone) {
     let mut worker = Worker::new(number, seed);
     let mut client = connect(number as usize % all.size).await;
     while !*all.stop.borrow_and_update() {
-        let outcome = all.recorder.run(number, &mut client, worker.request()).await;
-        worker.learn(&outcome);
+        let outcome = all.recorder.run(number, &mut client, worker.random_request()).await;
+        worker.record_outcome(&outcome);
         if outcome == Outcome::Unknown {
             client = connect(rng.random_range(0..all.size)).await;
             sleep(AFTER_FAILURE).await;
@@ -70,12 +70,12 @@ async fn watch_on(mut watch: Watch, seed: u64, all: Everyone) -> Vec<Watch> {
     loop {
         let mut client = connect(rng.random_range(0..all.size)).await;
         let end = observe(&mut watch, &mut client, &all.recorder, all.last.clone(), SILENCE).await;
-        let next = resumed(&watch);
+        let next = resumed_watch(&watch);
         let done = std::mem::replace(&mut watch, next);
         if !done.responses.is_empty() {
             watches.push(done);
         }
-        if end == End::Complete {
+        if end == WatchEnd::Complete {
             return watches;
         }
         sleep(AFTER_FAILURE).await;
@@ -93,7 +93,7 @@ impl Traffic {
             workers.spawn(work(number, rng.random(), all.clone()));
         }
         for set in 0..SETS_OF_WATCHES {
-            for watch in watches(FIRST_OBSERVER + 10 * set) {
+            for watch in initial_watches(FIRST_OBSERVER + 10 * set) {
                 observers.spawn(watch_on(watch, rng.random(), all.clone()));
             }
         }
@@ -124,7 +124,7 @@ impl Traffic {
             Ok(told) => told?,
             Err(_) => bail!("a watch did not reach revision {revision} within {CALM:?} after the last fault"),
         }
-        history.operations = self.recorder.take();
+        history.operations = self.recorder.take_operations();
         Ok((history, revision))
     }
 

@@ -36,18 +36,18 @@ impl Autopath {
         Ok(Self { services, common_domains, pod_counts: RwLock::default() })
     }
 
-    pub fn apply(&self, change: &Change<Pod>) {
+    pub fn apply_pod_change(&self, change: &Change<Pod>) {
         match change {
-            Change::Added(pod) => self.count(pod, 1),
+            Change::Added(pod) => self.adjust_pod_count(pod, 1),
             Change::Updated { old, new } => {
-                self.count(new, 1);
-                self.count(old, -1);
+                self.adjust_pod_count(new, 1);
+                self.adjust_pod_count(old, -1);
             }
-            Change::Deleted(pod) => self.count(pod, -1),
+            Change::Deleted(pod) => self.adjust_pod_count(pod, -1),
         }
     }
 
-    fn count(&self, pod: &Pod, by: isize) {
+    fn adjust_pod_count(&self, pod: &Pod, by: isize) {
         let (Some(spec), Some(status)) = (&pod.spec, &pod.status) else { return };
         if matches!(status.phase.as_deref(), Some("Succeeded" | "Failed")) {
             return;
@@ -89,7 +89,7 @@ impl Autopath {
 }
 
 /// Removes the fields of a pod that kube-dns does not read.
-pub(crate) fn trim(pod: &mut Pod) {
+pub(crate) fn trim_pod(pod: &mut Pod) {
     let Pod { mut metadata, spec, status } = std::mem::take(pod);
     (metadata.managed_fields, metadata.annotations, metadata.labels, metadata.owner_references) = Default::default();
     pod.metadata = metadata;
@@ -122,13 +122,13 @@ mod tests {
         let status = json!({"phase": phase, "podIPs": [{"ip": ip}], "hostIPs": [{"ip": "10.0.0.1"}]});
         let object = json!({"metadata": {"namespace": "shop"}, "spec": spec, "status": status});
         let mut pod = serde_json::from_value(object).expect("a Pod");
-        trim(&mut pod);
+        trim_pod(&mut pod);
         Arc::new(pod)
     }
 
     fn remaining_names(changes: &[Change<Pod>], client: &str, queried: &str) -> String {
         let paths = Autopath::new(&name("k.local."), vec![name("corp.example.")]).expect("a short zone");
-        changes.iter().for_each(|change| paths.apply(change));
+        changes.iter().for_each(|change| paths.apply_pod_change(change));
         let exists = |service: &Name| *service == name("db.shop.svc.k.local.");
         let names = paths.remaining_names(client.parse().expect("an address"), &name(queried), exists);
         Vec::from_iter(names.iter().map(Name::to_string)).join(" ")

@@ -13,11 +13,11 @@ const MAX_ANSWER_BYTES: usize = 2048;
 /// The longest time that a response is cached, in seconds, whatever its TTL.
 const MAX_TTL: u32 = 30;
 
-type Question = (LowerName, RecordType, Dnssec);
+type CacheKey = (LowerName, RecordType, DnssecFlags);
 
 /// The DNSSEC flags of a query, which change its response.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Hash)]
-pub struct Dnssec {
+pub struct DnssecFlags {
     /// DO: signatures are wanted.
     pub ok: bool,
     /// CD: the client validates signatures itself.
@@ -26,7 +26,7 @@ pub struct Dnssec {
 
 #[derive(Default)]
 pub struct Cache {
-    entries: Mutex<HashMap<Question, CacheEntry, ahash::RandomState>>,
+    entries: Mutex<HashMap<CacheKey, CacheEntry, ahash::RandomState>>,
 }
 
 struct CacheEntry {
@@ -37,7 +37,7 @@ struct CacheEntry {
 
 impl Cache {
     /// Returns a cached response, with its TTLs reduced by its age.
-    pub fn get(&self, question: &Question, now: Instant) -> Option<Message> {
+    pub fn get(&self, question: &CacheKey, now: Instant) -> Option<Message> {
         let mut entries = self.entries.lock();
         let cached = entries.get(question)?;
         if cached.until <= now {
@@ -52,7 +52,7 @@ impl Cache {
         Some(message)
     }
 
-    pub fn put(&self, question: Question, message: &Message, now: Instant) {
+    pub fn put(&self, question: CacheKey, message: &Message, now: Instant) {
         let Some(ttl) = time_to_live(message).filter(|ttl| *ttl > 0) else { return };
         if message.to_vec().map_or(usize::MAX, |bytes| bytes.len()) > MAX_ANSWER_BYTES {
             return;
@@ -71,7 +71,7 @@ impl Cache {
     }
 
     /// Returns the numbers of unexpired positive and negative responses.
-    pub(crate) fn count(&self, now: Instant) -> (i64, i64) {
+    pub(crate) fn count_responses(&self, now: Instant) -> (i64, i64) {
         let (mut positive, mut negative) = (0, 0);
         for CacheEntry { message, .. } in self.entries.lock().values().filter(|entry| entry.until > now) {
             if message.answers.is_empty() || message.metadata.response_code == ResponseCode::NXDomain {
@@ -134,7 +134,7 @@ mod tests {
     fn responses_are_cached_for_their_ttl_up_to_the_limit() {
         let check = |message: &Message, after: u64, left: Option<u32>| {
             let cache = Cache::default();
-            let question = (LowerName::new(&Name::root()), RecordType::A, Dnssec::default());
+            let question = (LowerName::new(&Name::root()), RecordType::A, DnssecFlags::default());
             let now = Instant::now();
             cache.put(question.clone(), message, now);
             let found = cache.get(&question, now + Duration::from_secs(after));
@@ -162,9 +162,12 @@ mod tests {
         let (cache, now) = (Cache::default(), Instant::now());
         for (kind, message) in [(RecordType::A, answer(20)), (RecordType::MX, answer(5)), (RecordType::NS, absence(10))]
         {
-            cache.put((LowerName::new(&Name::root()), kind, Dnssec::default()), &message, now);
+            cache.put((LowerName::new(&Name::root()), kind, DnssecFlags::default()), &message, now);
         }
-        assert_eq!([0, 5, 10].map(|seconds| cache.count(now + Duration::from_secs(seconds))), [(2, 1), (1, 1), (1, 0)]);
+        assert_eq!(
+            [0, 5, 10].map(|seconds| cache.count_responses(now + Duration::from_secs(seconds))),
+            [(2, 1), (1, 1), (1, 0)]
+        );
     }
 
     #[test]
@@ -173,7 +176,7 @@ mod tests {
         let now = Instant::now();
         for i in 0..MAX_ENTRIES + 10 {
             let name = Name::from_ascii(format!("n{i}.example.")).expect("a name");
-            cache.put((LowerName::new(&name), RecordType::A, Dnssec::default()), &answer(20), now);
+            cache.put((LowerName::new(&name), RecordType::A, DnssecFlags::default()), &answer(20), now);
         }
         assert_eq!(cache.entries.lock().len(), MAX_ENTRIES);
     }

@@ -18,9 +18,9 @@ const PRIVATE_NETWORKS: &str =
     fc00::/7 fe80::/9";
 /// How long a query waits for its sender to become known. Resolvers retry after 2.5 s or more.
 const UNKNOWN_CLIENT_WAIT: Duration = Duration::from_secs(2);
-const MAX_WAITING: usize = 256;
+const MAX_WAITING_QUERIES: usize = 256;
 
-pub struct Clients {
+pub struct AllowedClients {
     allowed: Vec<IpNet>,
     /// Private networks, which may query until the Nodes are listed, so that external names resolve while the API
     /// server is down. That reveals no Service, because Services are listed after the Nodes.
@@ -34,7 +34,7 @@ pub struct Clients {
     waiting: Semaphore,
 }
 
-impl Clients {
+impl AllowedClients {
     pub fn new(allowed: &[IpNet]) -> Self {
         Self {
             allowed: allowed.to_vec(),
@@ -44,7 +44,7 @@ impl Clients {
             refusals: AtomicU64::new(0),
             first_unknown: Notify::new(),
             changed: Notify::new(),
-            waiting: Semaphore::new(MAX_WAITING),
+            waiting: Semaphore::new(MAX_WAITING_QUERIES),
         }
     }
 
@@ -57,7 +57,7 @@ impl Clients {
         self.first_unknown.notified().await;
     }
 
-    pub fn apply<K>(&self, change: &Change<K>, networks: fn(&K) -> Vec<IpNet>) {
+    pub fn apply_change<K>(&self, change: &Change<K>, networks: fn(&K) -> Vec<IpNet>) {
         let (removed, added) = match change {
             Change::Added(object) => (Vec::new(), networks(object)),
             Change::Updated { old, new } => (networks(old), networks(new)),
@@ -125,7 +125,7 @@ impl Clients {
     }
 }
 
-fn hosts<'a>(addresses: impl Iterator<Item = &'a str>) -> impl Iterator<Item = IpNet> {
+fn host_networks<'a>(addresses: impl Iterator<Item = &'a str>) -> impl Iterator<Item = IpNet> {
     addresses.filter_map(|text| text.parse::<IpAddr>().ok()).map(IpNet::from)
 }
 
@@ -135,13 +135,13 @@ pub(crate) fn node_networks(node: &Node) -> Vec<IpNet> {
     let others = node.metadata.annotations.iter().filter_map(|all| all.get(OTHER_ADDRESSES));
     let pods = node.spec.iter().flat_map(|spec| spec.pod_cidrs.iter().flatten().chain(&spec.pod_cidr));
     let pods = pods.filter_map(|text| gosyntax::net::cidr(text)).map(|network| network.trunc());
-    hosts(listed.chain(others.flat_map(|text| text.split(',')))).chain(pods).collect()
+    host_networks(listed.chain(others.flat_map(|text| text.split(',')))).chain(pods).collect()
 }
 
 /// Returns a Pod's addresses, or none if it has terminated, because they may have been reassigned.
 pub(crate) fn pod_networks(pod: &Pod) -> Vec<IpNet> {
     let active = pod.status.iter().filter(|status| !matches!(status.phase.as_deref(), Some("Succeeded" | "Failed")));
-    hosts(active.flat_map(|status| status.pod_ips.iter().flatten()).map(|one| &*one.ip)).collect()
+    host_networks(active.flat_map(|status| status.pod_ips.iter().flatten()).map(|one| &*one.ip)).collect()
 }
 
 #[cfg(test)]
@@ -162,7 +162,7 @@ mod tests {
         Arc::new(serde_json::from_value(node).expect("a Node"))
     }
 
-    fn check(clients: &Clients, ips: &str, expected: bool) {
+    fn check(clients: &AllowedClients, ips: &str, expected: bool) {
         for ip in ips.split(' ') {
             assert_eq!(clients.admit(ip.parse().expect("an address")), expected, "{ip}");
         }
@@ -170,11 +170,11 @@ mod tests {
 
     #[test]
     fn neighbors_are_refused_once_the_nodes_are_known() {
-        let clients = Clients::new(&["198.51.100.0/24".parse().expect("a network")]);
+        let clients = AllowedClients::new(&["198.51.100.0/24".parse().expect("a network")]);
         check(&clients, "192.0.2.2", false);
         check(&clients, "10.0.0.2 198.51.100.7", true);
-        clients.apply(&Change::Added(node("10.0.0.1", "203.0.113.0/25")), node_networks);
-        clients.apply(&Change::Added(node("2001:db8::1", "2001:db8:1::/80")), node_networks);
+        clients.apply_change(&Change::Added(node("10.0.0.1", "203.0.113.0/25")), node_networks);
+        clients.apply_change(&Change::Added(node("2001:db8::1", "2001:db8:1::/80")), node_networks);
         clients.set_synced();
         check(&clients, "::1 127.0.0.1 198.51.100.7 10.9.0.1 fd09::1", true);
         check(&clients, "10.0.0.1 ::ffff:10.0.0.1 203.0.113.9 2001:db8::1 2001:db8:1::9", true);
@@ -187,41 +187,44 @@ mod tests {
             let pod = json!({"metadata": {}, "status": {"phase": phase, "podIPs": [{"ip": "10.0.0.7"}]}});
             Arc::new(serde_json::from_value(pod).expect("a Pod"))
         };
-        let clients = Clients::new(&[]);
+        let clients = AllowedClients::new(&[]);
         clients.set_synced();
         assert_eq!(clients.first_unknown_query().now_or_never(), None);
         check(&clients, "10.0.0.7", false);
         assert_eq!(clients.first_unknown_query().now_or_never(), Some(()));
-        clients.apply(&Change::Added(pod("Pending")), pod_networks);
+        clients.apply_change(&Change::Added(pod("Pending")), pod_networks);
         check(&clients, "10.0.0.7", true);
-        clients.apply(&Change::Updated { old: pod("Pending"), new: pod("Succeeded") }, pod_networks);
+        clients.apply_change(&Change::Updated { old: pod("Pending"), new: pod("Succeeded") }, pod_networks);
         check(&clients, "10.0.0.7", false);
     }
 
     #[tokio::test]
     async fn a_limited_number_of_queries_wait_for_their_sender_to_become_known() {
-        let clients = Clients::new(&[]);
+        let clients = AllowedClients::new(&[]);
         clients.set_synced();
         let query = || Box::pin(clients.admit_or_wait([10, 0, 0, 1].into()));
-        let mut waiting = Vec::from_iter((0..MAX_WAITING).map(|_| query()));
+        let mut waiting = Vec::from_iter((0..MAX_WAITING_QUERIES).map(|_| query()));
         assert!(waiting.iter_mut().all(|query| query.now_or_never().is_none()));
         assert_eq!(clients.first_unknown_query().now_or_never(), Some(()));
         assert_eq!(query().now_or_never(), Some(false));
         for (address, expected) in [("10.0.0.2", None), ("10.0.0.1", Some(true))] {
-            clients.apply(&Change::Added(node(address, "10.244.0.0/24")), node_networks);
+            clients.apply_change(&Change::Added(node(address, "10.244.0.0/24")), node_networks);
             assert_eq!(waiting[0].as_mut().now_or_never(), expected);
         }
     }
 
     #[test]
     fn an_address_is_removed_with_the_last_node_that_has_it() {
-        let (clients, old) = (Clients::new(&[]), node("192.0.2.1", "10.244.0.0/24"));
+        let (clients, old) = (AllowedClients::new(&[]), node("192.0.2.1", "10.244.0.0/24"));
         clients.set_synced();
-        clients.apply(&Change::Added(old.clone()), node_networks);
-        clients.apply(&Change::Added(old.clone()), node_networks);
-        clients.apply(&Change::Updated { old: old.clone(), new: node("192.0.2.2", "10.244.0.0/24") }, node_networks);
+        clients.apply_change(&Change::Added(old.clone()), node_networks);
+        clients.apply_change(&Change::Added(old.clone()), node_networks);
+        clients.apply_change(
+            &Change::Updated { old: old.clone(), new: node("192.0.2.2", "10.244.0.0/24") },
+            node_networks,
+        );
         check(&clients, "192.0.2.1 192.0.2.2", true);
-        clients.apply(&Change::Deleted(old), node_networks);
+        clients.apply_change(&Change::Deleted(old), node_networks);
         check(&clients, "192.0.2.1", false);
     }
 }

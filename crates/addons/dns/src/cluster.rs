@@ -8,22 +8,22 @@ use k8s_openapi::api::core::v1::Service;
 use k8s_openapi::api::discovery::v1::EndpointSlice;
 use parking_lot::{Mutex, RwLock};
 
-use crate::index::{Index, Key};
+use crate::index::{Index, ServiceKey};
 use crate::records::records_of;
 
 const SERVICE_NAME_LABEL: &str = "kubernetes.io/service-name";
 
 pub struct Cluster {
     zone: Name,
-    state: Mutex<State>,
+    state: Mutex<TrackedObjects>,
     index: Arc<RwLock<Index>>,
 }
 
 #[derive(Default)]
-struct State {
-    services: HashMap<Key, Arc<Service>>,
+struct TrackedObjects {
+    services: HashMap<ServiceKey, Arc<Service>>,
     /// The EndpointSlices, keyed by Service and then by their own name.
-    slices: HashMap<Key, HashMap<String, Arc<EndpointSlice>>>,
+    slices: HashMap<ServiceKey, HashMap<String, Arc<EndpointSlice>>>,
 }
 
 impl Cluster {
@@ -32,17 +32,17 @@ impl Cluster {
     }
 
     pub fn set_service(&self, service: Arc<Service>) {
-        let key = key(&service.metadata.namespace, &service.metadata.name);
+        let key = service_key(&service.metadata.namespace, &service.metadata.name);
         let mut state = self.state.lock();
         state.services.insert(key.clone(), service);
-        self.update(&state, &key);
+        self.reindex_service(&state, &key);
     }
 
     pub fn remove_service(&self, namespace: &str, name: &str) {
         let key = (namespace.to_owned(), name.to_owned());
         let mut state = self.state.lock();
         state.services.remove(&key);
-        self.update(&state, &key);
+        self.reindex_service(&state, &key);
     }
 
     pub fn set_slice(&self, slice: Arc<EndpointSlice>) {
@@ -50,7 +50,7 @@ impl Cluster {
         let name = slice.metadata.name.clone().unwrap_or_default();
         let mut state = self.state.lock();
         state.slices.entry(key.clone()).or_default().insert(name, slice);
-        self.update(&state, &key);
+        self.reindex_service(&state, &key);
     }
 
     /// Updates a slice, which may have moved to another Service. If it has not, its records never disappear in between.
@@ -71,7 +71,7 @@ impl Cluster {
                 state.slices.remove(&key);
             }
         }
-        self.update(&state, &key);
+        self.reindex_service(&state, &key);
     }
 
     pub fn add_namespace(&self, name: &str) {
@@ -82,7 +82,7 @@ impl Cluster {
         self.index.write().remove_namespace(name);
     }
 
-    fn update(&self, state: &State, key: &Key) {
+    fn reindex_service(&self, state: &TrackedObjects, key: &ServiceKey) {
         let Some(service) = state.services.get(key) else { return self.index.write().remove_service(key) };
         let slices = state.slices.get(key).into_iter().flat_map(HashMap::values);
         let records = records_of(&self.zone, service, slices.map(AsRef::as_ref));
@@ -90,11 +90,11 @@ impl Cluster {
     }
 }
 
-fn key(namespace: &Option<String>, name: &Option<String>) -> Key {
+fn service_key(namespace: &Option<String>, name: &Option<String>) -> ServiceKey {
     (namespace.clone().unwrap_or_default(), name.clone().unwrap_or_default())
 }
 
-fn service_of(slice: &EndpointSlice) -> Option<Key> {
+fn service_of(slice: &EndpointSlice) -> Option<ServiceKey> {
     let name = slice.metadata.labels.as_ref()?.get(SERVICE_NAME_LABEL)?;
     Some((slice.metadata.namespace.clone().unwrap_or_default(), name.clone()))
 }

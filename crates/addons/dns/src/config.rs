@@ -73,15 +73,15 @@ impl Config {
         ensure!(!bind_addresses.is_empty(), "--bind-address: at least one address is required");
         let metrics = &flags.metrics_bind_address;
         let parsed = || metrics.parse().with_context(|| format!("--metrics-bind-address: invalid address {metrics:?}"));
-        let resolv_conf = read(&flags.resolv_conf);
+        let resolv_conf = read_resolv_conf(&flags.resolv_conf);
         Ok(Self {
-            cluster_domain: domain(&flags.cluster_domain)?,
+            cluster_domain: parse_domain(&flags.cluster_domain)?,
             upstreams: upstreams(&resolv_conf, &bind_addresses),
-            autopath: flags.autopath.then(|| resolv_conf::searches(&resolv_conf)),
+            autopath: flags.autopath.then(|| resolv_conf::search_domains(&resolv_conf)),
             stubs: flags
                 .stub_domains
                 .iter()
-                .map(|text| stub(text))
+                .map(|text| parse_stub_domain(text))
                 .collect::<Result<_, _>>()
                 .context("--stub-domains")?,
             metrics_address: if metrics.is_empty() { None } else { Some(parsed()?) },
@@ -98,7 +98,7 @@ fn address(text: &str) -> anyhow::Result<SocketAddr> {
     bare.or_else(|_| text.parse()).with_context(|| format!("invalid address {text:?}"))
 }
 
-fn stub(text: &str) -> anyhow::Result<(Name, SocketAddr)> {
+fn parse_stub_domain(text: &str) -> anyhow::Result<(Name, SocketAddr)> {
     let (domain, server) =
         text.split_once('=').with_context(|| format!("{text:?} must have the form domain=address"))?;
     let mut name = Name::from_ascii(domain).with_context(|| format!("invalid domain {domain:?}"))?;
@@ -106,14 +106,14 @@ fn stub(text: &str) -> anyhow::Result<(Name, SocketAddr)> {
     Ok((name, address(server)?))
 }
 
-fn domain(text: &str) -> anyhow::Result<Name> {
+fn parse_domain(text: &str) -> anyhow::Result<Name> {
     let mut name = Name::from_ascii(text).with_context(|| format!("--cluster-domain: invalid domain {text:?}"))?;
     ensure!(!name.is_root(), "--cluster-domain: must not be empty");
     name.set_fqdn(true);
     Ok(name.to_lowercase())
 }
 
-fn read(path: &str) -> String {
+fn read_resolv_conf(path: &str) -> String {
     if path.is_empty() {
         return String::new();
     }

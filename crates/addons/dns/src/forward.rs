@@ -17,7 +17,7 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt, Interest};
 use tokio::net::{TcpStream, UdpSocket};
 use tokio::sync::Semaphore;
 
-use crate::cache::{Cache, Dnssec, limit_ttls};
+use crate::cache::{Cache, DnssecFlags, limit_ttls};
 
 /// How long to wait for one server before trying the next.
 const SERVER_TIMEOUT: Duration = Duration::from_secs(2);
@@ -28,11 +28,11 @@ const FAILURE_PENALTY: Duration = Duration::from_secs(60);
 /// The most queries in flight, for each stub domain and for all other names. Further ones are refused.
 const MAX_CONCURRENT: usize = 1000;
 /// The advertised EDNS payload size, which avoids fragmentation on any path.
-const UDP_PAYLOAD: u16 = 1232;
+const EDNS_PAYLOAD_BYTES: u16 = 1232;
 /// Some servers send more than the advertised size.
 const MAX_DATAGRAM_BYTES: usize = 8192;
 /// A query fails after this many datagrams that do not match it, because someone may be guessing its ID.
-const MAX_MISMATCHED: usize = 16;
+const MAX_MISMATCHED_RESPONSES: usize = 16;
 
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum Error {
@@ -87,7 +87,7 @@ impl Forwarder {
         }
     }
 
-    fn slots_for(&self, name: &Name) -> &Semaphore {
+    fn query_semaphore(&self, name: &Name) -> &Semaphore {
         let above = self.stub_slots.iter().filter(|(domain, _)| domain.zone_of(name));
         above.max_by_key(|(domain, _)| domain.num_labels()).map_or(&self.slots, |(_, slots)| slots)
     }
@@ -105,7 +105,7 @@ impl Forwarder {
         &self,
         name: &Name,
         record_type: RecordType,
-        dnssec: Dnssec,
+        dnssec: DnssecFlags,
     ) -> Result<Message, Error> {
         let key = (LowerName::new(name), record_type, dnssec);
         if let Some(message) = self.cache.get(&key, Instant::now()) {
@@ -113,14 +113,14 @@ impl Forwarder {
             return Ok(message);
         }
         self.misses.inc();
-        let _slot = self.slots_for(name).try_acquire().map_err(|_| Error::Busy)?;
+        let _slot = self.query_semaphore(name).try_acquire().map_err(|_| Error::Busy)?;
         let mut result = Err(Error::NoServer);
         let mut servers = self.servers_for(name);
         servers.sort_by_cached_key(|server| {
             self.failures.lock().get(server).copied().filter(|at| at.elapsed() < FAILURE_PENALTY)
         });
         for server in &servers {
-            result = query_server(*server, question(name, record_type, dnssec)).await;
+            result = query_server(*server, build_query(name, record_type, dnssec)).await;
             self.failures.lock().extend(result.is_err().then(|| (*server, Instant::now())));
             match &mut result {
                 Ok(message) => {
@@ -139,27 +139,27 @@ impl Forwarder {
 
 async fn query_server(server: SocketAddr, question: Message) -> Result<Message, Error> {
     let bytes = question.to_vec().map_err(Error::Encode)?;
-    let over_udp = tokio::time::timeout(SERVER_TIMEOUT, udp(server, &question, &bytes)).await;
+    let over_udp = tokio::time::timeout(SERVER_TIMEOUT, query_udp(server, &question, &bytes)).await;
     if let Some(answer) = over_udp.map_err(|_| Error::Timeout { server })?? {
         return Ok(answer);
     }
-    let over_tcp = tokio::time::timeout(SERVER_TIMEOUT, tcp(server, &question, &bytes)).await;
+    let over_tcp = tokio::time::timeout(SERVER_TIMEOUT, query_tcp(server, &question, &bytes)).await;
     over_tcp.map_err(|_| Error::Timeout { server })?
 }
 
-fn question(name: &Name, record_type: RecordType, dnssec: Dnssec) -> Message {
+fn build_query(name: &Name, record_type: RecordType, dnssec: DnssecFlags) -> Message {
     let mut message = Message::new(rand::random(), MessageType::Query, OpCode::Query);
     message.metadata.recursion_desired = true;
     message.metadata.checking_disabled = dnssec.checking_disabled;
     message.add_query(Query::query(name.clone(), record_type));
     let mut edns = Edns::new();
-    edns.set_max_payload(UDP_PAYLOAD).set_dnssec_ok(dnssec.ok);
+    edns.set_max_payload(EDNS_PAYLOAD_BYTES).set_dnssec_ok(dnssec.ok);
     message.set_edns(edns);
     message
 }
 
 /// Returns `None` if the response is truncated. Only its header is parsed then, because it may end within a record.
-async fn udp(server: SocketAddr, question: &Message, bytes: &[u8]) -> Result<Option<Message>, Error> {
+async fn query_udp(server: SocketAddr, question: &Message, bytes: &[u8]) -> Result<Option<Message>, Error> {
     let failed = |source| Error::Io { server, source };
     let any: SocketAddr =
         if server.is_ipv4() { (Ipv4Addr::UNSPECIFIED, 0).into() } else { (Ipv6Addr::UNSPECIFIED, 0).into() };
@@ -170,7 +170,7 @@ async fn udp(server: SocketAddr, question: &Message, bytes: &[u8]) -> Result<Opt
     if tokio::time::timeout(RESEND_DELAY, socket.ready(Interest::READABLE | Interest::ERROR)).await.is_err() {
         socket.send(bytes).await.map_err(failed)?;
     }
-    for _ in 0..MAX_MISMATCHED {
+    for _ in 0..MAX_MISMATCHED_RESPONSES {
         let length = socket.recv(&mut buffer).await.map_err(failed)?;
         if Header::from_bytes(&buffer[..length])
             .is_ok_and(|header| header.metadata.id == question.metadata.id && header.metadata.truncation)
@@ -186,7 +186,7 @@ async fn udp(server: SocketAddr, question: &Message, bytes: &[u8]) -> Result<Opt
     Err(Error::Mismatch { server })
 }
 
-async fn tcp(server: SocketAddr, question: &Message, bytes: &[u8]) -> Result<Message, Error> {
+async fn query_tcp(server: SocketAddr, question: &Message, bytes: &[u8]) -> Result<Message, Error> {
     let failed = |source| Error::Io { server, source };
     let mut stream = TcpStream::connect(server).await.map_err(failed)?;
     let length = u16::try_from(bytes.len()).expect("a question is a name and a few bytes");
@@ -224,7 +224,7 @@ mod tests {
 
     #[test]
     fn only_an_error_response_may_omit_the_question() {
-        let asked = question(&Name::root(), RecordType::A, Dnssec::default());
+        let asked = build_query(&Name::root(), RecordType::A, DnssecFlags::default());
         for (code, counts) in
             [(ResponseCode::Refused, true), (ResponseCode::NXDomain, false), (ResponseCode::NoError, false)]
         {
@@ -237,9 +237,9 @@ mod tests {
         let name = |text| Name::from_ascii(text).expect("a name");
         let stubs = vec![(name("corp."), SocketAddr::from(([10, 0, 0, 1], 53)))];
         let forwarder = Forwarder::new(Vec::new(), stubs);
-        forwarder.slots_for(&name("a.corp.")).forget_permits(MAX_CONCURRENT);
-        let within = forwarder.query_upstream(&name("b.corp."), RecordType::A, Dnssec::default()).await;
-        let outside = forwarder.query_upstream(&name("example."), RecordType::A, Dnssec::default()).await;
+        forwarder.query_semaphore(&name("a.corp.")).forget_permits(MAX_CONCURRENT);
+        let within = forwarder.query_upstream(&name("b.corp."), RecordType::A, DnssecFlags::default()).await;
+        let outside = forwarder.query_upstream(&name("example."), RecordType::A, DnssecFlags::default()).await;
         assert!(matches!((within, outside), (Err(Error::Busy), Err(Error::NoServer))));
     }
 }

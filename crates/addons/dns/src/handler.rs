@@ -18,12 +18,12 @@ use hickory_server::zone_handler::MessageResponseBuilder;
 use parking_lot::RwLock;
 
 use crate::autopath::Autopath;
-use crate::cache::Dnssec;
-use crate::clients::Clients;
+use crate::cache::DnssecFlags;
+use crate::clients::AllowedClients;
 use crate::forward::{Error, Forwarder};
 use crate::index::Index;
-use crate::metrics::{Metrics, Source};
-use crate::records::{Entry, TTL};
+use crate::metrics::{Metrics, ResponseSource};
+use crate::records::{NameRecords, TTL};
 use crate::zone::{Answer, answer};
 
 /// The longest CNAME chain that is followed.
@@ -42,7 +42,7 @@ const HEADER_BYTES: usize = 18;
 pub struct Handler {
     pub index: Arc<RwLock<Index>>,
     pub forwarder: Arc<Forwarder>,
-    pub clients: Arc<Clients>,
+    pub clients: Arc<AllowedClients>,
     /// Whether the informers have synced. Until then, a name that is missing from the index may still exist.
     pub synced: Arc<AtomicBool>,
     pub autopath: Option<Arc<Autopath>>,
@@ -52,13 +52,13 @@ pub struct Handler {
 #[derive(Debug)]
 struct Reply {
     code: ResponseCode,
-    source: Source,
+    source: ResponseSource,
     body: Body,
 }
 
 #[derive(Debug)]
 enum Body {
-    Entry(Arc<Entry>),
+    Entry(Arc<NameRecords>),
     Records(Vec<Record>),
     /// A negative response, with the SOA that says how long it may be cached.
     Absent(Box<Record>),
@@ -67,12 +67,12 @@ enum Body {
 }
 
 impl Reply {
-    fn error(code: ResponseCode, source: Source) -> Self {
+    fn error(code: ResponseCode, source: ResponseSource) -> Self {
         Self { code, source, body: Body::None }
     }
 
     fn from_cluster(code: ResponseCode, body: Body) -> Self {
-        Self { code, source: Source::Kubernetes, body }
+        Self { code, source: ResponseSource::Kubernetes, body }
     }
 }
 
@@ -88,18 +88,18 @@ impl Handler {
         let started = Instant::now();
         let header = Header::from_bytes(&question).ok().filter(|it| it.metadata.message_type == MessageType::Query)?;
         let request_bytes = question.len();
-        let Ok(request) = Request::from_bytes(question, from, protocol) else { return malformed(&header) };
-        let (reply, record_type) = self.reply(&request).await;
+        let Ok(request) = Request::from_bytes(question, from, protocol) else { return formerr_response(&header) };
+        let (reply, record_type) = self.build_reply(&request).await;
         let (sender, mut sent) = BufDnsStreamHandle::new(from);
-        self.respond(&request, &reply, record_type, ResponseHandle::new(from, sender, protocol)).await;
-        self.metrics.response(reply.code, reply.source, started.elapsed());
+        self.write_response(&request, &reply, record_type, ResponseHandle::new(from, sender, protocol)).await;
+        self.metrics.record_response(reply.code, reply.source, started.elapsed());
         let response = sent.next().await?.into_parts().0;
-        self.metrics.record_sizes(protocol == Protocol::Tcp, request_bytes, response.len(), dnssec(&request).ok);
+        self.metrics.record_sizes(protocol == Protocol::Tcp, request_bytes, response.len(), dnssec_flags(&request).ok);
         Some(response)
     }
 
-    async fn reply(&self, request: &Request) -> (Reply, RecordType) {
-        let refused = |code| (Reply::error(code, Source::Server), RecordType::ANY);
+    async fn build_reply(&self, request: &Request) -> (Reply, RecordType) {
+        let refused = |code| (Reply::error(code, ResponseSource::Server), RecordType::ANY);
         if request.metadata.op_code != OpCode::Query {
             return refused(ResponseCode::NotImp);
         }
@@ -109,11 +109,11 @@ impl Handler {
         let Ok(info) = request.request_info() else { return refused(ResponseCode::FormErr) };
         let record_type = info.query.query_type();
         let tcp = info.protocol == Protocol::Tcp;
-        self.metrics.request(record_type, tcp, info.src.is_ipv4());
+        self.metrics.record_request(record_type, tcp, info.src.is_ipv4());
         if info.query.query_class() != DNSClass::IN || matches!(record_type, RecordType::AXFR | RecordType::IXFR) {
             return refused(ResponseCode::Refused);
         }
-        let reply = self.resolve(info.query.name(), record_type, dnssec(request)).await;
+        let reply = self.resolve(info.query.name(), record_type, dnssec_flags(request)).await;
         if reply.code == ResponseCode::NXDomain && self.autopath.is_some() {
             let walk = Box::pin(self.follow_search_path(info.src.ip(), info.query.name(), record_type));
             return (tokio::time::timeout(AUTOPATH_TIMEOUT, walk).await.ok().flatten().unwrap_or(reply), record_type);
@@ -129,13 +129,13 @@ impl Handler {
     async fn follow_search_path(&self, client: IpAddr, queried: &Name, record_type: RecordType) -> Option<Reply> {
         let exists = |name: &Name| self.look_up(&LowerName::new(name), record_type).0 != Answer::NxDomain;
         for name in self.autopath.as_ref()?.remaining_names(client, queried, exists) {
-            let reply = self.resolve(&LowerName::new(&name), record_type, Dnssec::default()).await;
+            let reply = self.resolve(&LowerName::new(&name), record_type, DnssecFlags::default()).await;
             match reply.code {
                 ResponseCode::NXDomain => continue,
                 ResponseCode::NoError => self.metrics.count_autopath(),
                 _ => return None,
             }
-            let found = self.sections(&reply, record_type).answers;
+            let found = self.response_sections(&reply, record_type).answers;
             if found.is_empty() {
                 return Some(Reply::from_cluster(reply.code, Body::Absent(Box::new(self.index.read().soa().clone()))));
             }
@@ -146,14 +146,16 @@ impl Handler {
         None
     }
 
-    async fn resolve(&self, name: &LowerName, record_type: RecordType, dnssec: Dnssec) -> Reply {
+    async fn resolve(&self, name: &LowerName, record_type: RecordType, dnssec: DnssecFlags) -> Reply {
         let (found, soa) = self.look_up(name, record_type);
         match found {
             Answer::Entry(entry) => Reply::from_cluster(ResponseCode::NoError, Body::Entry(entry)),
             Answer::Records(records) => Reply::from_cluster(ResponseCode::NoError, Body::Records(records)),
             Answer::External => self.forward(name, record_type, dnssec).await,
             Answer::Alias(alias) => self.follow_cname(*alias, record_type).await,
-            _ if !self.synced.load(Ordering::Relaxed) => Reply::error(ResponseCode::ServFail, Source::Kubernetes),
+            _ if !self.synced.load(Ordering::Relaxed) => {
+                Reply::error(ResponseCode::ServFail, ResponseSource::Kubernetes)
+            }
             Answer::NoData => Reply::from_cluster(ResponseCode::NoError, Body::Absent(soa)),
             Answer::NxDomain => Reply::from_cluster(ResponseCode::NXDomain, Body::Absent(soa)),
         }
@@ -183,7 +185,7 @@ impl Handler {
                     }
                 }
                 Answer::External => {
-                    let found = self.forwarder.query_upstream(&target, record_type, Dnssec::default()).await;
+                    let found = self.forwarder.query_upstream(&target, record_type, DnssecFlags::default()).await;
                     records.extend(found.map_or_else(|_| vec![], |m| m.answers));
                 }
                 Answer::NoData | Answer::NxDomain => {}
@@ -192,33 +194,33 @@ impl Handler {
         Reply::from_cluster(ResponseCode::NoError, Body::Records(records))
     }
 
-    async fn forward(&self, name: &LowerName, record_type: RecordType, dnssec: Dnssec) -> Reply {
+    async fn forward(&self, name: &LowerName, record_type: RecordType, dnssec: DnssecFlags) -> Reply {
         match self.forwarder.query_upstream(name, record_type, dnssec).await {
             Ok(message) => Reply {
                 code: message.metadata.response_code,
-                source: Source::Forward,
+                source: ResponseSource::Forward,
                 body: Body::Forwarded(Box::new(message)),
             },
-            Err(Error::NoServer | Error::Busy) => Reply::error(ResponseCode::Refused, Source::Forward),
-            Err(_) => Reply::error(ResponseCode::ServFail, Source::Forward),
+            Err(Error::NoServer | Error::Busy) => Reply::error(ResponseCode::Refused, ResponseSource::Forward),
+            Err(_) => Reply::error(ResponseCode::ServFail, ResponseSource::Forward),
         }
     }
 
-    async fn respond(&self, request: &Request, reply: &Reply, record_type: RecordType, mut to: ResponseHandle) {
+    async fn write_response(&self, request: &Request, reply: &Reply, record_type: RecordType, mut to: ResponseHandle) {
         let mut metadata = Metadata::response_from_request(&request.metadata);
         metadata.response_code = reply.code;
-        metadata.authoritative = reply.source == Source::Kubernetes && reply.code != ResponseCode::ServFail;
+        metadata.authoritative = reply.source == ResponseSource::Kubernetes && reply.code != ResponseCode::ServFail;
         metadata.recursion_available = true;
-        metadata.authentic_data =
-            dnssec(request).ok && matches!(&reply.body, Body::Forwarded(message) if message.metadata.authentic_data);
+        metadata.authentic_data = dnssec_flags(request).ok
+            && matches!(&reply.body, Body::Forwarded(message) if message.metadata.authentic_data);
         let edns = request.edns.as_ref().map(response_edns);
         let mut builder = MessageResponseBuilder::from_message_request(request);
         if let Some(edns) = &edns {
             builder.edns(edns);
         }
-        let mut sections = self.sections(reply, record_type);
+        let mut sections = self.response_sections(reply, record_type);
         // Most responses are a single cluster record, which is not worth encoding twice to check its size.
-        let is_small = reply.source == Source::Kubernetes && sections.is_one_address_or_empty();
+        let is_small = reply.source == ResponseSource::Kubernetes && sections.is_one_address_or_empty();
         if let Ok(info) = request.request_info()
             && !is_small
         {
@@ -234,8 +236,8 @@ impl Handler {
         }
     }
 
-    fn sections<'a>(&self, reply: &'a Reply, record_type: RecordType) -> Sections<'a> {
-        let mut sections = Sections::default();
+    fn response_sections<'a>(&self, reply: &'a Reply, record_type: RecordType) -> ResponseSections<'a> {
+        let mut sections = ResponseSections::default();
         match &reply.body {
             Body::Entry(entry) => {
                 sections.answers.extend(entry.records.iter().filter(|record| has_type(record, record_type)));
@@ -263,13 +265,13 @@ impl Handler {
 }
 
 #[derive(Default)]
-struct Sections<'a> {
+struct ResponseSections<'a> {
     answers: Vec<&'a Record>,
     authorities: Vec<&'a Record>,
     additionals: Vec<&'a Record>,
 }
 
-impl Sections<'_> {
+impl ResponseSections<'_> {
     fn is_one_address_or_empty(&self) -> bool {
         match self.answers[..] {
             [] => true,
@@ -302,9 +304,9 @@ fn response_edns(offered: &Edns) -> Edns {
     edns
 }
 
-fn dnssec(request: &Request) -> Dnssec {
+fn dnssec_flags(request: &Request) -> DnssecFlags {
     let ok = request.edns.as_ref().is_some_and(|edns| edns.flags().dnssec_ok);
-    Dnssec { ok, checking_disabled: request.metadata.checking_disabled }
+    DnssecFlags { ok, checking_disabled: request.metadata.checking_disabled }
 }
 
 fn has_type(record: &Record, record_type: RecordType) -> bool {
@@ -312,7 +314,7 @@ fn has_type(record: &Record, record_type: RecordType) -> bool {
 }
 
 /// Returns the FORMERR response to a query that has a header but cannot be parsed.
-fn malformed(header: &Header) -> Option<Vec<u8>> {
+fn formerr_response(header: &Header) -> Option<Vec<u8>> {
     Message::error_msg(header.metadata.id, header.metadata.op_code, ResponseCode::FormErr).to_vec().ok()
 }
 
@@ -331,7 +333,7 @@ mod tests {
         let handler = Handler {
             index,
             forwarder,
-            clients: Arc::new(Clients::new(&[])),
+            clients: Arc::new(AllowedClients::new(&[])),
             synced: Arc::default(),
             autopath: None,
             metrics,

@@ -10,27 +10,27 @@ use std::sync::Arc;
 use hickory_proto::rr::rdata::{NS, PTR, SOA, TXT};
 use hickory_proto::rr::{LowerName, Name, RData, Record};
 
-use crate::records::{Entry, ServiceRecords, TTL, child};
+use crate::records::{NameRecords, ServiceRecords, TTL, child};
 
 /// The version of the Kubernetes DNS specification that is implemented.
 const SPEC_VERSION: &str = "1.1.0";
 const NEGATIVE_TTL: u32 = 5;
 
 /// The namespace and name of a Service.
-pub(crate) type Key = (String, String);
+pub(crate) type ServiceKey = (String, String);
 
 pub struct Index {
     zone: Name,
     lower_zone: LowerName,
     soa: Record,
-    names: HashMap<LowerName, Node, ahash::RandomState>,
-    reverse: HashMap<IpAddr, Vec<(Key, Record)>, ahash::RandomState>,
-    owned: HashMap<Key, ServiceNames, ahash::RandomState>,
+    names: HashMap<LowerName, NameNode, ahash::RandomState>,
+    reverse: HashMap<IpAddr, Vec<(ServiceKey, Record)>, ahash::RandomState>,
+    owned: HashMap<ServiceKey, ServiceNames, ahash::RandomState>,
 }
 
 #[derive(Debug, Default)]
-struct Node {
-    entry: Option<Arc<Entry>>,
+struct NameNode {
+    entry: Option<Arc<NameRecords>>,
     /// How many subdomains and namespaces keep this name in the index, even if it has no records.
     references: usize,
 }
@@ -43,8 +43,8 @@ struct ServiceNames {
 }
 
 #[derive(Debug, Clone, PartialEq)]
-pub enum Found {
-    Entry(Arc<Entry>),
+pub enum LookupResult {
+    Entry(Arc<NameRecords>),
     /// The name has no records, but exists because a name below it does.
     Empty,
     Missing,
@@ -65,15 +65,15 @@ impl Index {
             owned: HashMap::default(),
         };
         let ns = Record::from_rdata(index.zone.clone(), TTL, RData::NS(NS(server)));
-        index.set(LowerName::new(&index.zone), Entry { records: vec![soa, ns], glue: Vec::new() });
+        index.set_records(LowerName::new(&index.zone), NameRecords { records: vec![soa, ns], glue: Vec::new() });
         if let Some(name) = child(&index.zone, "dns-version") {
             let text = RData::TXT(TXT::try_from(SPEC_VERSION.to_owned()).expect("the version is short"));
             let records = vec![Record::from_rdata(name.clone(), TTL, text)];
-            index.set(LowerName::new(&name), Entry { records, glue: Vec::new() });
+            index.set_records(LowerName::new(&name), NameRecords { records, glue: Vec::new() });
         }
         for label in ["svc", "pod"] {
             if let Some(name) = child(&index.zone, label) {
-                index.retain(&LowerName::new(&name));
+                index.add_reference(&LowerName::new(&name));
             }
         }
         index
@@ -88,17 +88,17 @@ impl Index {
         &self.soa
     }
 
-    pub fn find(&self, name: &LowerName) -> Found {
+    pub fn find(&self, name: &LowerName) -> LookupResult {
         match self.names.get(name) {
-            Some(Node { entry: Some(entry), .. }) => Found::Entry(entry.clone()),
-            Some(_) => Found::Empty,
-            None => Found::Missing,
+            Some(NameNode { entry: Some(entry), .. }) => LookupResult::Entry(entry.clone()),
+            Some(_) => LookupResult::Empty,
+            None => LookupResult::Missing,
         }
     }
 
     /// Returns the PTR records of an address. Any user can list a cluster IP as an endpoint, so only the shortest names
     /// are returned, which keeps the Service's own.
-    pub fn reverse(&self, ip: IpAddr) -> Vec<Record> {
+    pub fn ptr_records(&self, ip: IpAddr) -> Vec<Record> {
         let all = || self.reverse.get(&ip).into_iter().flatten().map(|(_, record)| record);
         let labels = |record: &Record| if let RData::PTR(name) = &record.data { name.0.num_labels() } else { 0 };
         let least = all().map(labels).min();
@@ -107,11 +107,11 @@ impl Index {
 
     /// Adds `<namespace>.svc` and `<namespace>.pod`, which exist even if the namespace has no Service.
     pub fn add_namespace(&mut self, namespace: &str) {
-        self.namespace_names(namespace).into_iter().for_each(|name| self.retain(&name));
+        self.namespace_names(namespace).into_iter().for_each(|name| self.add_reference(&name));
     }
 
     pub fn remove_namespace(&mut self, namespace: &str) {
-        self.namespace_names(namespace).into_iter().for_each(|name| self.release(&name));
+        self.namespace_names(namespace).into_iter().for_each(|name| self.drop_reference(&name));
     }
 
     fn namespace_names(&self, namespace: &str) -> Vec<LowerName> {
@@ -120,16 +120,16 @@ impl Index {
     }
 
     /// Replaces all names of a Service.
-    pub fn set_service(&mut self, key: &Key, records: ServiceRecords) {
+    pub fn set_service(&mut self, key: &ServiceKey, records: ServiceRecords) {
         let old = self.owned.remove(key).unwrap_or_default();
         self.remove_reverse(key, &old.reverse);
         for name in old.forward.iter().filter(|name| !records.forward.contains_key(*name)) {
-            self.unset(name);
+            self.clear_records(name);
         }
         let mut owned = ServiceNames::default();
         for (name, entry) in records.forward {
             owned.forward.push(name.clone());
-            self.set(name, entry);
+            self.set_records(name, entry);
         }
         for (ip, name) in records.reverse {
             owned.reverse.push(ip);
@@ -139,7 +139,7 @@ impl Index {
         self.owned.insert(key.clone(), owned);
     }
 
-    pub fn remove_service(&mut self, key: &Key) {
+    pub fn remove_service(&mut self, key: &ServiceKey) {
         self.set_service(key, ServiceRecords::default());
         self.owned.remove(key);
     }
@@ -149,7 +149,7 @@ impl Index {
         self.names.values().filter(|node| node.entry.is_some()).count()
     }
 
-    fn remove_reverse(&mut self, key: &Key, ips: &[IpAddr]) {
+    fn remove_reverse(&mut self, key: &ServiceKey, ips: &[IpAddr]) {
         for ip in ips {
             let Some(records) = self.reverse.get_mut(ip) else { continue };
             records.retain(|(owner, _)| owner != key);
@@ -159,15 +159,15 @@ impl Index {
         }
     }
 
-    fn set(&mut self, name: LowerName, entry: Entry) {
+    fn set_records(&mut self, name: LowerName, entry: NameRecords) {
         let node = self.names.entry(name.clone()).or_default();
         let is_new = node.entry.replace(Arc::new(entry)).is_none();
         if is_new {
-            self.retain_ancestors(&name);
+            self.reference_ancestors(&name);
         }
     }
 
-    fn unset(&mut self, name: &LowerName) {
+    fn clear_records(&mut self, name: &LowerName) {
         let Some(node) = self.names.get_mut(name) else { return };
         if node.entry.take().is_none() {
             return;
@@ -175,32 +175,32 @@ impl Index {
         if node.references == 0 {
             self.names.remove(name);
         }
-        self.release_ancestors(name);
+        self.unreference_ancestors(name);
     }
 
-    fn retain(&mut self, name: &LowerName) {
+    fn add_reference(&mut self, name: &LowerName) {
         self.names.entry(name.clone()).or_default().references += 1;
-        self.retain_ancestors(name);
+        self.reference_ancestors(name);
     }
 
-    fn release(&mut self, name: &LowerName) {
-        self.release_one(name);
-        self.release_ancestors(name);
+    fn drop_reference(&mut self, name: &LowerName) {
+        self.decrement_references(name);
+        self.unreference_ancestors(name);
     }
 
-    fn retain_ancestors(&mut self, name: &LowerName) {
+    fn reference_ancestors(&mut self, name: &LowerName) {
         for ancestor in self.ancestors(name) {
             self.names.entry(ancestor).or_default().references += 1;
         }
     }
 
-    fn release_ancestors(&mut self, name: &LowerName) {
+    fn unreference_ancestors(&mut self, name: &LowerName) {
         for ancestor in self.ancestors(name) {
-            self.release_one(&ancestor);
+            self.decrement_references(&ancestor);
         }
     }
 
-    fn release_one(&mut self, name: &LowerName) {
+    fn decrement_references(&mut self, name: &LowerName) {
         let Some(node) = self.names.get_mut(name) else { return };
         node.references = node.references.saturating_sub(1);
         if node.references == 0 && node.entry.is_none() {

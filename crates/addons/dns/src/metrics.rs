@@ -17,7 +17,7 @@ use prometheus_client::registry::Registry;
 use crate::forward::Forwarder;
 
 /// CoreDNS labels metrics with the server block. There is only one here.
-const SERVER: &str = "dns://:53";
+const SERVER_BLOCK: &str = "dns://:53";
 const SIZE_BUCKETS: [f64; 14] =
     [0.0, 100.0, 200.0, 300.0, 400.0, 511.0, 1023.0, 2047.0, 4095.0, 8291.0, 16e3, 32e3, 48e3, 64e3];
 
@@ -41,18 +41,18 @@ struct ResponseLabels {
 }
 
 /// The labels of metrics that have no others.
-const SERVER_LABELS: [(&str, &str); 3] = [("server", SERVER), ("zone", "."), ("view", "")];
+const SERVER_LABELS: [(&str, &str); 3] = [("server", SERVER_BLOCK), ("zone", "."), ("view", "")];
 
 /// The sizes of the messages of one protocol.
 #[derive(Debug, Clone)]
-struct Sizes {
+struct SizeHistograms {
     requests: Histogram,
     responses: Histogram,
 }
 
 /// The source of a response, named like CoreDNS's plugins.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Source {
+pub enum ResponseSource {
     Kubernetes,
     Forward,
     /// The server rejected the query before any lookup.
@@ -66,8 +66,8 @@ pub struct Metrics {
     durations: Family<[(&'static str, &'static str); 3], Histogram>,
     autopath_successes: Family<[(&'static str, &'static str); 1], Counter>,
     dnssec_requests: Counter,
-    udp: Sizes,
-    tcp: Sizes,
+    udp: SizeHistograms,
+    tcp: SizeHistograms,
 }
 
 impl Metrics {
@@ -76,8 +76,8 @@ impl Metrics {
         let sized = || Family::<_, Histogram>::new_with_constructor(|| Histogram::new(SIZE_BUCKETS));
         let (request_sizes, response_sizes) = (sized(), sized());
         let [udp, tcp] = ["udp", "tcp"].map(|proto| {
-            let labels = [("server", SERVER), ("zone", "."), ("view", ""), ("proto", proto)];
-            Sizes {
+            let labels = [("server", SERVER_BLOCK), ("zone", "."), ("view", ""), ("proto", proto)];
+            SizeHistograms {
                 requests: request_sizes.get_or_create(&labels).clone(),
                 responses: response_sizes.get_or_create(&labels).clone(),
             }
@@ -124,12 +124,12 @@ impl Metrics {
     }
 
     pub(crate) fn count_autopath(&self) {
-        self.autopath_successes.get_or_create(&[("server", SERVER)]).inc();
+        self.autopath_successes.get_or_create(&[("server", SERVER_BLOCK)]).inc();
     }
 
-    pub(crate) fn request(&self, record_type: RecordType, tcp: bool, ipv4: bool) {
+    pub(crate) fn record_request(&self, record_type: RecordType, tcp: bool, ipv4: bool) {
         let labels = RequestLabels {
-            server: SERVER,
+            server: SERVER_BLOCK,
             zone: ".",
             view: "",
             proto: if tcp { "tcp" } else { "udp" },
@@ -139,13 +139,13 @@ impl Metrics {
         self.requests.get_or_create(&labels).inc();
     }
 
-    pub fn response(&self, code: ResponseCode, source: Source, took: Duration) {
+    pub fn record_response(&self, code: ResponseCode, source: ResponseSource, took: Duration) {
         let plugin = match source {
-            Source::Kubernetes => "kubernetes",
-            Source::Forward => "forward",
-            Source::Server => "",
+            ResponseSource::Kubernetes => "kubernetes",
+            ResponseSource::Forward => "forward",
+            ResponseSource::Server => "",
         };
-        let labels = ResponseLabels { server: SERVER, zone: ".", view: "", rcode: code_label(code), plugin };
+        let labels = ResponseLabels { server: SERVER_BLOCK, zone: ".", view: "", rcode: code_label(code), plugin };
         self.responses.get_or_create(&labels).inc();
         self.durations.get_or_create(&SERVER_LABELS).observe(took.as_secs_f64());
     }
@@ -164,9 +164,9 @@ impl Collector for CacheEntries {
     fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> std::fmt::Result {
         let help = "Number of unexpired upstream answers in the cache.";
         let mut family = encoder.encode_descriptor("coredns_cache_entries", help, None, MetricType::Gauge)?;
-        let (positive, negative) = self.0.cache.count(Instant::now());
+        let (positive, negative) = self.0.cache.count_responses(Instant::now());
         for (kind, count) in [("success", positive), ("denial", negative)] {
-            let labels = [("server", SERVER), ("type", kind), ("view", ""), ("zones", ".")];
+            let labels = [("server", SERVER_BLOCK), ("type", kind), ("view", ""), ("zones", ".")];
             ConstGauge::new(count).encode(family.encode_family(&labels)?)?;
         }
         Ok(())

@@ -20,28 +20,28 @@ pub(crate) const TTL: u32 = 5;
 const SRV_WEIGHT: usize = 100;
 
 #[derive(Debug, Clone, Default, PartialEq)]
-pub struct Entry {
+pub struct NameRecords {
     pub records: Vec<Record>,
     /// The address records of the SRV targets, for the additional section.
     pub glue: Vec<Record>,
 }
 
-impl Entry {
+impl NameRecords {
     pub fn has(&self, record_type: RecordType) -> bool {
         self.records.iter().any(|record| record_type == RecordType::ANY || record.record_type() == record_type)
     }
 }
 
 /// The targets of SRV records, by the record's name and then by the target's name.
-type Targets = HashMap<Name, BTreeMap<Name, Target>>;
+type SrvTargets = HashMap<Name, BTreeMap<Name, SrvTarget>>;
 
 #[derive(Default)]
-struct Target {
+struct SrvTarget {
     ports: BTreeSet<u16>,
     ips: BTreeSet<IpAddr>,
 }
 
-impl Target {
+impl SrvTarget {
     fn add(&mut self, port: u16, ips: &[IpAddr]) {
         self.ports.insert(port);
         self.ips.extend(ips);
@@ -51,7 +51,7 @@ impl Target {
 /// All names of a Service.
 #[derive(Debug, Default, PartialEq)]
 pub struct ServiceRecords {
-    pub forward: HashMap<LowerName, Entry>,
+    pub forward: HashMap<LowerName, NameRecords>,
     pub reverse: Vec<(IpAddr, Name)>,
 }
 
@@ -64,22 +64,22 @@ pub fn records_of<'a>(
     service: &Service,
     slices: impl Iterator<Item = &'a EndpointSlice>,
 ) -> ServiceRecords {
-    let mut names = Names::default();
+    let mut names = RecordsBuilder::default();
     let Some((spec, base)) = service.spec.as_ref().zip(service_name(zone, service)) else { return names.0 };
     if spec.type_.as_deref() == Some("ExternalName") {
-        names.external(&base, spec);
+        names.add_external_name(&base, spec);
         return names.0;
     }
     let headless = spec.cluster_ip.as_deref() == Some("None");
     let endpoints = endpoints(slices);
     if headless {
-        names.headless(&base, &endpoints);
+        names.add_headless(&base, &endpoints);
     } else {
-        names.cluster_ips(&base, spec);
+        names.add_cluster_ips(&base, spec);
     }
     for (ip, host) in endpoints.keys() {
         if let Some(name) = child(&base, host) {
-            names.address(&name, *ip);
+            names.add_address(&name, *ip);
             names.0.reverse.push((*ip, name));
         }
     }
@@ -98,7 +98,7 @@ pub(crate) fn child(parent: &Name, label: &str) -> Option<Name> {
 }
 
 /// Formats `10.244.0.5` as `10-244-0-5`.
-fn dashed(ip: IpAddr) -> String {
+fn dashed_ip(ip: IpAddr) -> String {
     ip.to_string().replace(['.', ':'], "-")
 }
 
@@ -111,10 +111,10 @@ pub(crate) fn address_data(ip: IpAddr) -> RData {
 }
 
 /// The most address and port pairs of one Service that get SRV records. It is far more than fit in a response.
-const MAX_TARGETS: usize = 50_000;
+const MAX_SRV_TARGETS: usize = 50_000;
 
 fn endpoints<'a>(slices: impl Iterator<Item = &'a EndpointSlice>) -> Endpoints {
-    let (mut endpoints, mut left) = (Endpoints::new(), MAX_TARGETS);
+    let (mut endpoints, mut left) = (Endpoints::new(), MAX_SRV_TARGETS);
     for slice in slices {
         let port = |port: &k8s_openapi::api::discovery::v1::EndpointPort| {
             let name = port.name.clone().unwrap_or_default();
@@ -124,7 +124,7 @@ fn endpoints<'a>(slices: impl Iterator<Item = &'a EndpointSlice>) -> Endpoints {
         let ports: Vec<_> = slice.ports.iter().flatten().filter_map(port).collect();
         for endpoint in slice.endpoints.iter().flatten().filter(|endpoint| is_ready(endpoint)) {
             for ip in endpoint.addresses.iter().filter_map(|address| address.parse::<IpAddr>().ok()) {
-                let host = endpoint.hostname.clone().filter(|host| !host.is_empty()).unwrap_or_else(|| dashed(ip));
+                let host = endpoint.hostname.clone().filter(|host| !host.is_empty()).unwrap_or_else(|| dashed_ip(ip));
                 endpoints.entry((ip, host)).or_default().extend(ports.iter().take(left).cloned());
                 left = left.saturating_sub(ports.len());
             }
@@ -139,22 +139,22 @@ fn is_ready(endpoint: &Endpoint) -> bool {
 }
 
 #[derive(Default)]
-struct Names(ServiceRecords);
+struct RecordsBuilder(ServiceRecords);
 
-impl Names {
+impl RecordsBuilder {
     fn add(&mut self, name: &Name, data: RData) {
         let record = Record::from_rdata(name.clone(), TTL, data);
         self.0.forward.entry(LowerName::new(name)).or_default().records.push(record);
     }
 
-    fn address(&mut self, name: &Name, ip: IpAddr) {
+    fn add_address(&mut self, name: &Name, ip: IpAddr) {
         self.add(name, address_data(ip));
     }
 
-    fn external(&mut self, base: &Name, spec: &ServiceSpec) {
+    fn add_external_name(&mut self, base: &Name, spec: &ServiceSpec) {
         let Some(target) = spec.external_name.as_deref().filter(|target| !target.is_empty()) else { return };
         if let Ok(ip) = target.parse() {
-            return self.address(base, ip);
+            return self.add_address(base, ip);
         }
         if let Ok(mut target) = Name::from_ascii(target) {
             target.set_fqdn(true);
@@ -162,47 +162,47 @@ impl Names {
         }
     }
 
-    fn cluster_ips(&mut self, base: &Name, spec: &ServiceSpec) {
+    fn add_cluster_ips(&mut self, base: &Name, spec: &ServiceSpec) {
         let listed = spec.cluster_ips.clone().unwrap_or_else(|| spec.cluster_ip.iter().cloned().collect());
         let ips: Vec<IpAddr> = listed.iter().filter_map(|ip| ip.parse().ok()).collect();
         for ip in &ips {
-            self.address(base, *ip);
+            self.add_address(base, *ip);
             self.0.reverse.push((*ip, base.clone()));
         }
-        let mut targets = Targets::new();
+        let mut targets = SrvTargets::new();
         for port in spec.ports.iter().flatten().filter(|_| !ips.is_empty()) {
             let Ok(number) = u16::try_from(port.port) else { continue };
             let protocol = port.protocol.as_deref().unwrap_or("TCP").to_ascii_lowercase();
-            let named = port.name.as_deref().and_then(|port| port_name(base, port, &protocol));
+            let named = port.name.as_deref().and_then(|port| srv_name(base, port, &protocol));
             // An SRV query for the Service's own name returns all of its ports.
             for name in named.into_iter().chain([base.clone()]) {
                 targets.entry(name).or_default().entry(base.clone()).or_default().add(number, &ips);
             }
         }
-        self.service_ports(targets);
+        self.add_srv_records(targets);
     }
 
-    fn headless(&mut self, base: &Name, endpoints: &Endpoints) {
+    fn add_headless(&mut self, base: &Name, endpoints: &Endpoints) {
         for ip in endpoints.keys().map(|(ip, _)| *ip).collect::<BTreeSet<_>>() {
-            self.address(base, ip);
+            self.add_address(base, ip);
         }
-        let mut targets = Targets::new();
+        let mut targets = SrvTargets::new();
         for ((ip, host), offered) in endpoints {
             let Some(host) = child(base, host) else { continue };
             for (port, protocol, number) in offered {
-                for name in port_name(base, port, protocol).into_iter().chain([base.clone(), host.clone()]) {
+                for name in srv_name(base, port, protocol).into_iter().chain([base.clone(), host.clone()]) {
                     targets.entry(name).or_default().entry(host.clone()).or_default().add(*number, &[*ip]);
                 }
             }
         }
-        self.service_ports(targets);
+        self.add_srv_records(targets);
     }
 
-    fn service_ports(&mut self, targets: Targets) {
+    fn add_srv_records(&mut self, targets: SrvTargets) {
         for (name, hosts) in targets {
             let count: usize = hosts.values().map(|target| target.ports.len()).sum();
             let weight = u16::try_from(SRV_WEIGHT / count.clamp(1, SRV_WEIGHT)).unwrap_or_default();
-            for (host, Target { ports, ips }) in hosts {
+            for (host, SrvTarget { ports, ips }) in hosts {
                 for port in ports {
                     self.add(&name, RData::SRV(SRV::new(0, weight, port, host.clone())));
                 }
@@ -214,7 +214,7 @@ impl Names {
 }
 
 /// `_<port>._<protocol>.<base>`
-fn port_name(base: &Name, port: &str, protocol: &str) -> Option<Name> {
+fn srv_name(base: &Name, port: &str, protocol: &str) -> Option<Name> {
     let protocol = child(base, &format!("_{protocol}"))?;
     child(&protocol, &format!("_{port}")).filter(|_| !port.is_empty())
 }

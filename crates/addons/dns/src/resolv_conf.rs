@@ -16,7 +16,7 @@ pub fn name_servers(text: &str) -> Vec<IpAddr> {
 }
 
 /// Returns the search domains. Only the last `search` line counts.
-pub fn searches(text: &str) -> Vec<Name> {
+pub fn search_domains(text: &str) -> Vec<Name> {
     let last =
         daemon::config::lines(text).map(str::split_whitespace).rfind(|words| words.clone().next() == Some("search"));
     let names = last.into_iter().flatten().skip(1).filter_map(|word| Name::parse(word, Some(&Name::root())).ok());
@@ -36,7 +36,7 @@ mod tests {
 
     #[test]
     fn the_last_search_line_counts() {
-        let names = searches("search old\nsearch a.example . b.\n# search c\n");
+        let names = search_domains("search old\nsearch a.example . b.\n# search c\n");
         assert_eq!(Vec::from_iter(names.iter().map(Name::to_string)), ["a.example.", "b."]);
     }
 }

@@ -15,7 +15,7 @@ use parking_lot::RwLock;
 use tokio_util::sync::CancellationToken;
 
 use crate::autopath::{self, Autopath};
-use crate::clients::{self, Clients};
+use crate::clients::{self, AllowedClients};
 use crate::cluster::Cluster;
 use crate::config::Config;
 use crate::forward::Forwarder;
@@ -29,15 +29,15 @@ const INITIAL_SYNC_WAIT: Duration = Duration::from_secs(1);
 
 /// Runs until the token is cancelled and the lame duck period is over.
 pub async fn run(config: Config, shutdown: CancellationToken) -> anyhow::Result<()> {
-    let token = daemon::shutdown::after(config.lameduck, &shutdown);
-    let client = client::connect::connect_at(&config.kubeconfig, "", "kube-dns")?;
+    let token = daemon::shutdown::delayed_token(config.lameduck, &shutdown);
+    let client = client::connect::connect_with_master(&config.kubeconfig, "", "kube-dns")?;
     let sockets = Sockets::bind(&config.bind_addresses).await?;
     let forwarder = Arc::new(Forwarder::new(config.upstreams.clone(), config.stubs.clone()));
     let synced = Arc::new(AtomicBool::new(false));
     let metrics = serve_metrics(&config, &forwarder, &synced, shutdown, &token).await?;
     let index = Arc::new(RwLock::new(Index::new(config.cluster_domain.clone())));
     let own = config.bind_addresses.iter().map(|address| IpNet::from(address.ip()));
-    let clients = Arc::new(Clients::new(&Vec::from_iter(own.chain(config.allow_from.iter().copied()))));
+    let clients = Arc::new(AllowedClients::new(&Vec::from_iter(own.chain(config.allow_from.iter().copied()))));
     let paths = config.autopath.clone().map(|searches| Autopath::new(&config.cluster_domain, searches));
     let paths = paths.transpose().context("--cluster-domain")?.map(Arc::new);
     tokio::spawn(watch_pods(client.clone(), clients.clone(), paths.clone(), token.clone()));
@@ -82,7 +82,7 @@ async fn serve_metrics(
     let health = daemon::health::Health::new();
     let metrics = health.metrics().register(|registry| Metrics::register(registry, &forwarder.hits, &forwarder.misses));
     health.metrics().register(|registry| registry.register_collector(Box::new(CacheEntries(forwarder.clone()))));
-    health.page("/health", || ("text/plain; charset=utf-8", "OK".to_owned()));
+    health.add_page("/health", || ("text/plain; charset=utf-8", "OK".to_owned()));
     let ready = synced.clone();
     health.ready("kubernetes", move || {
         if ready.load(Ordering::Relaxed) {
@@ -102,7 +102,7 @@ async fn serve_metrics(
     Ok(metrics)
 }
 
-async fn watch_nodes(client: kube::Client, clients: Arc<Clients>, token: CancellationToken) {
+async fn watch_nodes(client: kube::Client, clients: Arc<AllowedClients>, token: CancellationToken) {
     let changed = clients.clone();
     let nodes = Informer::builder(Api::<Node>::all(client), watcher::Config::default())
         .trim(|node| {
@@ -112,7 +112,7 @@ async fn watch_nodes(client: kube::Client, clients: Arc<Clients>, token: Cancell
             let addresses = node.status.take().and_then(|status| status.addresses);
             node.status = Some(NodeStatus { addresses, ..NodeStatus::default() });
         })
-        .on_change(move |change| changed.apply(change, clients::node_networks))
+        .on_change(move |change| changed.apply_change(change, clients::node_networks))
         .start(token);
     nodes.synced().await;
     clients.set_synced();
@@ -124,7 +124,7 @@ async fn watch_nodes(client: kube::Client, clients: Arc<Clients>, token: Cancell
 /// follows its search path itself.
 async fn watch_pods(
     client: kube::Client,
-    clients: Arc<Clients>,
+    clients: Arc<AllowedClients>,
     paths: Option<Arc<Autopath>>,
     token: CancellationToken,
 ) {
@@ -132,11 +132,11 @@ async fn watch_pods(
         clients.first_unknown_query().await;
     }
     Informer::builder(Api::<Pod>::all(client), watcher::Config::default())
-        .trim(autopath::trim)
+        .trim(autopath::trim_pod)
         .on_change(move |change| {
-            clients.apply(change, clients::pod_networks);
+            clients.apply_change(change, clients::pod_networks);
             if let Some(paths) = &paths {
-                paths.apply(change);
+                paths.apply_pod_change(change);
             }
         })
         .start(token);

@@ -23,13 +23,13 @@ const MAX_PER_CLIENT: usize = 500;
 /// The delay after a failed accept, which would fail again at once while file descriptors are exhausted.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
 
-type Counts = Arc<Mutex<HashMap<IpAddr, usize>>>;
+type ConnectionCounts = Arc<Mutex<HashMap<IpAddr, usize>>>;
 
 /// Counts one connection of a client, until it is dropped.
-struct Slot(Counts, IpAddr);
+struct ConnectionSlot(ConnectionCounts, IpAddr);
 
-impl Slot {
-    fn take(counts: &Counts, ip: IpAddr) -> Option<Self> {
+impl ConnectionSlot {
+    fn take(counts: &ConnectionCounts, ip: IpAddr) -> Option<Self> {
         let mut all = counts.lock();
         let count = all.entry(ip).or_default();
         if *count >= MAX_PER_CLIENT {
@@ -40,7 +40,7 @@ impl Slot {
     }
 }
 
-impl Drop for Slot {
+impl Drop for ConnectionSlot {
     fn drop(&mut self) {
         let mut all = self.0.lock();
         if let Some(count @ 2..) = all.remove(&self.1) {
@@ -51,7 +51,7 @@ impl Drop for Slot {
 
 /// Serves until it is dropped, which closes the connections.
 pub async fn serve(listener: TcpListener, handler: Handler) {
-    let (counts, mut connections) = (Counts::default(), JoinSet::<()>::new());
+    let (counts, mut connections) = (ConnectionCounts::default(), JoinSet::<()>::new());
     loop {
         let Ok((stream, from)) = listener.accept().await else {
             tokio::time::sleep(ACCEPT_PAUSE).await;
@@ -60,18 +60,18 @@ pub async fn serve(listener: TcpListener, handler: Handler) {
         while connections.try_join_next().is_some() {}
         if connections.len() < MAX_CONNECTIONS
             && handler.clients.admit(from.ip())
-            && let Some(slot) = Slot::take(&counts, from.ip())
+            && let Some(slot) = ConnectionSlot::take(&counts, from.ip())
         {
             connections.spawn(serve_connection(stream, from, handler.clone(), slot));
         }
     }
 }
 
-async fn serve_connection(mut stream: TcpStream, from: SocketAddr, handler: Handler, _slot: Slot) {
-    while exchange(&mut stream, from, &handler).await.is_ok() {}
+async fn serve_connection(mut stream: TcpStream, from: SocketAddr, handler: Handler, _slot: ConnectionSlot) {
+    while answer_one_query(&mut stream, from, &handler).await.is_ok() {}
 }
 
-async fn exchange(stream: &mut TcpStream, from: SocketAddr, handler: &Handler) -> anyhow::Result<()> {
+async fn answer_one_query(stream: &mut TcpStream, from: SocketAddr, handler: &Handler) -> anyhow::Result<()> {
     let length = timeout(IDLE_TIMEOUT, stream.read_u16()).await??;
     let mut question = vec![0; usize::from(length)];
     timeout(IDLE_TIMEOUT, stream.read_exact(&mut question)).await??;
@@ -87,8 +87,8 @@ mod tests {
 
     #[test]
     fn a_client_uses_up_only_its_own_connections() {
-        let counts = Counts::default();
-        let take = |host: u8| Slot::take(&counts, IpAddr::from([10, 0, 0, host]));
+        let counts = ConnectionCounts::default();
+        let take = |host: u8| ConnectionSlot::take(&counts, IpAddr::from([10, 0, 0, host]));
         let held: Vec<_> = (0..=MAX_PER_CLIENT).filter_map(|_| take(1)).collect();
         assert_eq!(held.len(), MAX_PER_CLIENT);
         assert!(take(2).is_some());

@@ -5,13 +5,13 @@ use std::sync::Arc;
 
 use hickory_proto::rr::{LowerName, Name, RData, Record, RecordType};
 
-use crate::index::{Found, Index};
-use crate::records::{Entry, TTL, address_data};
+use crate::index::{Index, LookupResult};
+use crate::records::{NameRecords, TTL, address_data};
 
 #[derive(Debug, Clone, PartialEq)]
 pub enum Answer {
     /// The entry's records of the requested type. SRV records come with their targets' addresses.
-    Entry(Arc<Entry>),
+    Entry(Arc<NameRecords>),
     Records(Vec<Record>),
     /// The name is an alias, whose target is yet to be looked up.
     Alias(Box<(Record, Name)>),
@@ -24,17 +24,17 @@ pub enum Answer {
 
 pub fn answer(index: &Index, name: &LowerName, record_type: RecordType) -> Answer {
     if !index.zone().zone_of(name) {
-        return reverse(index, name, record_type);
+        return answer_reverse(index, name, record_type);
     }
     match index.find(name) {
-        Found::Entry(entry) if entry.has(record_type) => Answer::Entry(entry),
-        Found::Entry(entry) => alias(&entry).unwrap_or(Answer::NoData),
-        Found::Empty => Answer::NoData,
-        Found::Missing => pod(index, name, record_type),
+        LookupResult::Entry(entry) if entry.has(record_type) => Answer::Entry(entry),
+        LookupResult::Entry(entry) => cname_answer(&entry).unwrap_or(Answer::NoData),
+        LookupResult::Empty => Answer::NoData,
+        LookupResult::Missing => answer_pod_name(index, name, record_type),
     }
 }
 
-fn alias(entry: &Entry) -> Option<Answer> {
+fn cname_answer(entry: &NameRecords) -> Option<Answer> {
     entry.records.iter().find_map(|record| match &record.data {
         RData::CNAME(target) => Some(Answer::Alias(Box::new((record.clone(), target.0.clone())))),
         _ => None,
@@ -42,9 +42,9 @@ fn alias(entry: &Entry) -> Option<Answer> {
 }
 
 /// Answers a reverse lookup of a cluster address. Other addresses are forwarded.
-fn reverse(index: &Index, name: &LowerName, record_type: RecordType) -> Answer {
+fn answer_reverse(index: &Index, name: &LowerName, record_type: RecordType) -> Answer {
     let Some(ip) = arpa_ip(name) else { return Answer::External };
-    let records = index.reverse(ip);
+    let records = index.ptr_records(ip);
     match record_type {
         _ if records.is_empty() => Answer::External,
         RecordType::PTR | RecordType::ANY => Answer::Records(records),
@@ -64,10 +64,10 @@ fn arpa_ip(name: &LowerName) -> Option<IpAddr> {
 }
 
 /// Answers `10-244-0-5.<namespace>.pod.<zone>` with the address in the name, without checking that such a pod exists.
-fn pod(index: &Index, name: &LowerName, record_type: RecordType) -> Answer {
+fn answer_pod_name(index: &Index, name: &LowerName, record_type: RecordType) -> Answer {
     let pods = name.base_name().base_name();
     let is_pod = first_label(&pods) == Some("pod") && pods.base_name() == *index.zone();
-    if !is_pod || index.find(&name.base_name()) == Found::Missing {
+    if !is_pod || index.find(&name.base_name()) == LookupResult::Missing {
         return Answer::NxDomain;
     }
     let Some(ip) = first_label(name).and_then(parse_dashed_ip) else { return Answer::NxDomain };

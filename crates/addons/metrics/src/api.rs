@@ -4,13 +4,13 @@ use std::collections::{BTreeMap, HashSet};
 
 use anyhow::Context;
 use client::kube::{self, Client};
-use daemon::health::Answer;
+use daemon::health::PageResponse;
 use futures::{StreamExt, stream};
 use http::{Request, StatusCode};
 use serde::Deserialize;
 use serde_json::{Value, json};
 
-use crate::collector::{Collector, Window};
+use crate::collector::{Collector, SamplePair};
 use crate::sample::{Usage, usage};
 
 const GROUP: &str = "metrics.k8s.io";
@@ -19,16 +19,16 @@ const VERSIONS: [&str; 2] = ["v1", "v1beta1"];
 const JSON: &str = "application/json";
 const MAX_CONCURRENT_SCRAPES: usize = 32;
 /// The address types by which a kubelet is reached, in order of preference.
-const ADDRESSES: [&str; 5] = ["InternalIP", "ExternalIP", "Hostname", "InternalDNS", "ExternalDNS"];
+const ADDRESS_TYPES: [&str; 5] = ["InternalIP", "ExternalIP", "Hostname", "InternalDNS", "ExternalDNS"];
 
-pub struct Metrics {
+pub struct MetricsApi {
     pub client: Client,
     pub collector: Collector,
 }
 
 /// The fields of a Node or a Pod that are needed here.
 #[derive(Clone, Debug, Deserialize)]
-struct Object {
+struct NodeOrPod {
     metadata: Metadata,
     #[serde(default)]
     spec: Spec,
@@ -68,7 +68,7 @@ struct Address {
 
 #[derive(Deserialize)]
 struct List {
-    items: Vec<Object>,
+    items: Vec<NodeOrPod>,
 }
 
 /// The target of a request.
@@ -84,9 +84,9 @@ fn route(path: &str) -> Option<Route<'_>> {
     let parts: Vec<&str> = path.trim_matches('/').split('/').collect();
     let rest = match parts.as_slice() {
         ["apis"] => {
-            return Some(Route::Document(json!({"kind": "APIGroupList", "apiVersion": "v1", "groups": [group()]})));
+            return Some(Route::Document(json!({"kind": "APIGroupList", "apiVersion": "v1", "groups": [api_group()]})));
         }
-        ["apis", GROUP] => return Some(Route::Document(group())),
+        ["apis", GROUP] => return Some(Route::Document(api_group())),
         ["apis", GROUP, version] if VERSIONS.contains(version) => return Some(Route::Document(resources(version))),
         ["apis", GROUP, version, rest @ ..] if VERSIONS.contains(version) => rest,
         _ => return None,
@@ -101,7 +101,7 @@ fn route(path: &str) -> Option<Route<'_>> {
     }
 }
 
-fn group() -> Value {
+fn api_group() -> Value {
     let all = VERSIONS.map(|version| json!({"groupVersion": format!("{GROUP}/{version}"), "version": version}));
     json!({"kind": "APIGroup", "apiVersion": "v1", "name": GROUP, "versions": all, "preferredVersion": all[0]})
 }
@@ -112,14 +112,14 @@ fn resources(version: &str) -> Value {
     json!({"kind": "APIResourceList", "apiVersion": "v1", "groupVersion": format!("{GROUP}/{version}"), "resources": all})
 }
 
-impl Metrics {
+impl MetricsApi {
     /// Returns the response, or `None` if the path is unknown.
-    pub async fn answer(&self, path: &str, query: &str) -> Option<Answer> {
+    pub async fn answer(&self, path: &str, query: &str) -> Option<PageResponse> {
         let version = path.trim_matches('/').split('/').nth(2).unwrap_or_default();
-        let versioned = |found: Option<Value>| found.map(|found| in_version(found, version));
+        let versioned = |found: Option<Value>| found.map(|found| with_api_version(found, version));
         let result = match route(path)? {
             Route::Document(document) => Ok(Some(document)),
-            Route::Nodes(name) => self.nodes(name, query).await.map(versioned),
+            Route::Nodes(name) => self.node_metrics(name, query).await.map(versioned),
             Route::Pods(namespace, name) => self.pods(namespace, name, query).await.map(versioned),
         };
         Some(match result {
@@ -127,13 +127,13 @@ impl Metrics {
             Ok(None) => {
                 let name = path.rsplit('/').next().unwrap_or_default();
                 let plural = if path.contains("/pods/") { "pods" } else { "nodes" };
-                status(StatusCode::NOT_FOUND, "NotFound", format!("{plural}.{GROUP} {name:?} not found"))
+                status_response(StatusCode::NOT_FOUND, "NotFound", format!("{plural}.{GROUP} {name:?} not found"))
             }
-            Err(error) => failure(&error),
+            Err(error) => error_response(&error),
         })
     }
 
-    async fn list(&self, path: &str, query: &str) -> anyhow::Result<Vec<Object>> {
+    async fn list(&self, path: &str, query: &str) -> anyhow::Result<Vec<NodeOrPod>> {
         let selectors =
             query.split('&').filter(|pair| pair.starts_with("labelSelector=") || pair.starts_with("fieldSelector="));
         let uri = format!("{path}?{}", selectors.collect::<Vec<_>>().join("&"));
@@ -143,20 +143,20 @@ impl Metrics {
     }
 
     /// Lists Nodes. An unfiltered list also drops the samples of deleted Nodes.
-    async fn list_nodes(&self, query: &str) -> anyhow::Result<Vec<Object>> {
+    async fn list_nodes(&self, query: &str) -> anyhow::Result<Vec<NodeOrPod>> {
         let nodes = self.list("/api/v1/nodes", query).await?;
         if !query.contains("Selector=") {
             let names: HashSet<&str> = nodes.iter().map(|node| node.metadata.name.as_str()).collect();
-            self.collector.retain(|known| names.contains(known));
+            self.collector.retain_nodes(|known| names.contains(known));
         }
         Ok(nodes)
     }
 
     /// Returns the samples of those nodes whose kubelet responds.
-    async fn windows(&self, nodes: Vec<Object>) -> BTreeMap<String, Window> {
-        let scrape = |node: Object| async move {
+    async fn scrape_nodes(&self, nodes: Vec<NodeOrPod>) -> BTreeMap<String, SamplePair> {
+        let scrape = |node: NodeOrPod| async move {
             let url = resource_url(&node)?;
-            Some((node.metadata.name.clone(), self.collector.window(&node.metadata.name, &url).await?))
+            Some((node.metadata.name.clone(), self.collector.node_samples(&node.metadata.name, &url).await?))
         };
         stream::iter(nodes)
             .map(scrape)
@@ -166,15 +166,15 @@ impl Metrics {
             .await
     }
 
-    async fn nodes(&self, name: Option<&str>, query: &str) -> anyhow::Result<Option<Value>> {
+    async fn node_metrics(&self, name: Option<&str>, query: &str) -> anyhow::Result<Option<Value>> {
         let mut nodes = self.list_nodes(query).await?;
         nodes.retain(|node| name.is_none_or(|name| node.metadata.name == name));
-        let windows = self.windows(nodes.clone()).await;
+        let windows = self.scrape_nodes(nodes.clone()).await;
         let items = nodes.iter().filter_map(|node| {
             let (before, now) = windows.get(&node.metadata.name)?;
-            Some(metrics("NodeMetrics", node, "usage", &usage(before.node, now.node)?))
+            Some(metrics_object("NodeMetrics", node, "usage", &usage(before.node, now.node)?))
         });
-        Ok(one_or_all("NodeMetricsList", items.collect(), name))
+        Ok(item_or_list("NodeMetricsList", items.collect(), name))
     }
 
     async fn pods(&self, namespace: Option<&str>, name: Option<&str>, query: &str) -> anyhow::Result<Option<Value>> {
@@ -183,34 +183,34 @@ impl Metrics {
         pods.retain(|pod| pod.status.phase == "Running" && name.is_none_or(|name| pod.metadata.name == name));
         let mut nodes = self.list_nodes("").await?;
         nodes.retain(|node| pods.iter().any(|pod| pod.spec.node_name == node.metadata.name));
-        let windows = self.windows(nodes).await;
+        let windows = self.scrape_nodes(nodes).await;
         let items = pods.iter().filter_map(|pod| {
             let window = windows.get(&pod.spec.node_name)?;
-            Some(metrics("PodMetrics", pod, "containers", &containers(pod, window)?))
+            Some(metrics_object("PodMetrics", pod, "containers", &container_usage(pod, window)?))
         });
-        Ok(one_or_all("PodMetricsList", items.collect(), name))
+        Ok(item_or_list("PodMetricsList", items.collect(), name))
     }
 }
 
-fn status(code: StatusCode, reason: &str, message: String) -> Answer {
+fn status_response(code: StatusCode, reason: &str, message: String) -> PageResponse {
     let status = json!({"kind": "Status", "apiVersion": "v1", "metadata": {}, "status": "Failure",
         "reason": reason, "message": message, "code": code.as_u16()});
     (code, JSON, status.to_string())
 }
 
 /// Selectors are passed to the API server unparsed, so its 400 is returned to the client.
-fn failure(error: &anyhow::Error) -> Answer {
+fn error_response(error: &anyhow::Error) -> PageResponse {
     match error.downcast_ref::<kube::Error>() {
         Some(kube::Error::Api(refusal)) if refusal.code == 400 => {
-            status(StatusCode::BAD_REQUEST, "BadRequest", refusal.message.clone())
+            status_response(StatusCode::BAD_REQUEST, "BadRequest", refusal.message.clone())
         }
-        _ => status(StatusCode::INTERNAL_SERVER_ERROR, "InternalError", format!("{error:#}")),
+        _ => status_response(StatusCode::INTERNAL_SERVER_ERROR, "InternalError", format!("{error:#}")),
     }
 }
 
-fn resource_url(node: &Object) -> Option<String> {
+fn resource_url(node: &NodeOrPod) -> Option<String> {
     let address = |kind: &str| node.status.addresses.iter().find(|address| address.kind == kind);
-    let address = &ADDRESSES.into_iter().find_map(address)?.address;
+    let address = &ADDRESS_TYPES.into_iter().find_map(address)?.address;
     let port =
         node.status.daemon_endpoints["kubeletEndpoint"]["Port"].as_u64().filter(|port| *port != 0).unwrap_or(10250);
     let host = if address.contains(':') { format!("[{address}]") } else { address.clone() };
@@ -221,7 +221,7 @@ fn resource_url(node: &Object) -> Option<String> {
 
 /// Returns the usage of all of a pod's containers, or `None` if any lacks a sample, because an autoscaler would mistake
 /// a part for the whole pod. It reports the oldest of the containers' measurement windows.
-fn containers(pod: &Object, (before, now): &Window) -> Option<Usage> {
+fn container_usage(pod: &NodeOrPod, (before, now): &SamplePair) -> Option<Usage> {
     let own = now.containers.iter().filter(|(key, _)| key.0 == pod.metadata.namespace && key.1 == pod.metadata.name);
     let all = own.map(|(key, used)| Some((&key.2, usage(*before.containers.get(key)?, *used)?)));
     let all = all.collect::<Option<Vec<_>>>()?;
@@ -230,7 +230,7 @@ fn containers(pod: &Object, (before, now): &Window) -> Option<Usage> {
     Some(Usage { at: oldest.at, seconds: oldest.seconds, usage_json })
 }
 
-fn metrics(kind: &str, of: &Object, field: &str, used: &Usage) -> Value {
+fn metrics_object(kind: &str, of: &NodeOrPod, field: &str, used: &Usage) -> Value {
     let mut metadata = json!({"name": of.metadata.name, "creationTimestamp": used.at.to_string()});
     if !of.metadata.namespace.is_empty() {
         metadata["namespace"] = of.metadata.namespace.clone().into();
@@ -244,7 +244,7 @@ fn metrics(kind: &str, of: &Object, field: &str, used: &Usage) -> Value {
 }
 
 /// Sets the `apiVersion` of an object, or of a list and its items.
-fn in_version(mut found: Value, version: &str) -> Value {
+fn with_api_version(mut found: Value, version: &str) -> Value {
     let api_version = Value::from(format!("{GROUP}/{version}"));
     for item in found.get_mut("items").and_then(Value::as_array_mut).into_iter().flatten() {
         item["apiVersion"] = api_version.clone();
@@ -253,7 +253,7 @@ fn in_version(mut found: Value, version: &str) -> Value {
     found
 }
 
-fn one_or_all(kind: &str, items: Vec<Value>, name: Option<&str>) -> Option<Value> {
+fn item_or_list(kind: &str, items: Vec<Value>, name: Option<&str>) -> Option<Value> {
     match name {
         Some(_) => items.into_iter().next(),
         None => Some(json!({"kind": kind, "metadata": {}, "items": items})),
@@ -285,7 +285,7 @@ mod tests {
             std::future::ready(http::Response::builder().body(Body::from(br#"{"items": []}"#.to_vec())))
         });
         let client = Client::new(service, "default");
-        let served = Metrics { collector: Collector::new(client.clone()), client };
+        let served = MetricsApi { collector: Collector::new(client.clone()), client };
         for version in VERSIONS {
             for (path, field) in [("", "groupVersion"), ("/nodes", "apiVersion"), ("/namespaces/n/pods", "apiVersion")]
             {
@@ -293,7 +293,7 @@ mod tests {
                 assert_eq!(body.parse::<Value>().expect("JSON")[field], format!("{GROUP}/{version}"));
             }
         }
-        assert_eq!(in_version(json!({"items": [{}]}), "v1")["items"][0]["apiVersion"], "metrics.k8s.io/v1");
+        assert_eq!(with_api_version(json!({"items": [{}]}), "v1")["items"][0]["apiVersion"], "metrics.k8s.io/v1");
         assert_eq!(route("/apis/metrics.k8s.io/v2/nodes"), None);
     }
 
@@ -301,7 +301,7 @@ mod tests {
     fn a_bad_selector_is_a_client_error() {
         let answered = |code: u16| {
             let refusal = kube::Error::Api(kube::core::Status::failure("no", "").with_code(code).boxed());
-            failure(&anyhow::Error::new(refusal).context("cannot list")).0.as_u16()
+            error_response(&anyhow::Error::new(refusal).context("cannot list")).0.as_u16()
         };
         assert_eq!((answered(400), answered(403)), (400, 500));
     }
@@ -316,9 +316,10 @@ mod tests {
             let text = if at == 0 { text.lines().next().unwrap_or_default().to_owned() } else { text };
             Arc::new(Sample::parse(&text, jiff::Timestamp::from_second(at).expect("a time")))
         };
-        let pod: Object = serde_json::from_value(json!({"metadata": {"name": "p", "namespace": "n"}})).expect("a pod");
-        assert_eq!(containers(&pod, &(sample(1.0, 0), sample(3.0, 4))), None, "one has only just begun");
-        let found = containers(&pod, &(sample(1.0, 4), sample(3.0, 8))).expect("both ran").usage_json;
+        let pod: NodeOrPod =
+            serde_json::from_value(json!({"metadata": {"name": "p", "namespace": "n"}})).expect("a pod");
+        assert_eq!(container_usage(&pod, &(sample(1.0, 0), sample(3.0, 4))), None, "one has only just begun");
+        let found = container_usage(&pod, &(sample(1.0, 4), sample(3.0, 8))).expect("both ran").usage_json;
         assert_eq!(found[0], json!({"name": "c", "usage": {"cpu": "500000000n", "memory": "0Ki"}}));
         assert_eq!(found[1]["name"], "new");
     }
@@ -337,9 +338,9 @@ mod tests {
             std::future::ready(http::Response::builder().body(Body::from(br#"{"items": []}"#.to_vec())))
         });
         let client = Client::new(service, "default");
-        let served = Metrics { collector: Collector::new(client.clone()), client };
-        let (sample, _) = served.collector.window("n", "https://n/metrics/resource").await.expect("it answers");
-        served.nodes(None, "labelSelector=a").await.expect("a list");
+        let served = MetricsApi { collector: Collector::new(client.clone()), client };
+        let (sample, _) = served.collector.node_samples("n", "https://n/metrics/resource").await.expect("it answers");
+        served.node_metrics(None, "labelSelector=a").await.expect("a list");
         assert_eq!(Arc::strong_count(&sample), 2);
         served.pods(None, None, "labelSelector=a").await.expect("a list");
         assert_eq!(Arc::strong_count(&sample), 1);

@@ -19,13 +19,13 @@ use crate::sample::Sample;
 const MAX_REUSE_AGE: SignedDuration = SignedDuration::from_secs(10);
 /// A sample that is older than this is too old to be the baseline for current usage.
 const MAX_BASELINE_AGE: SignedDuration = SignedDuration::from_secs(90);
-const FIRST_WINDOW: Duration = Duration::from_secs(1);
+const FIRST_SAMPLE_INTERVAL: Duration = Duration::from_secs(1);
 const SCRAPE_TIMEOUT: Duration = Duration::from_secs(5);
 /// The size limit of a kubelet's response, which is enough for thousands of containers.
 const MAX_ANSWER_BYTES: usize = 8 << 20;
 
 /// Two samples, of which the second is the later.
-pub type Window = (Arc<Sample>, Arc<Sample>);
+pub type SamplePair = (Arc<Sample>, Arc<Sample>);
 
 pub struct Collector {
     client: Client,
@@ -35,7 +35,7 @@ pub struct Collector {
 struct Kubelet {
     client: Client,
     /// The last two samples. Concurrent requests for one node wait on this lock and share a scrape.
-    last_window: tokio::sync::Mutex<Option<Window>>,
+    last_window: tokio::sync::Mutex<Option<SamplePair>>,
     /// The time of the last scrape, if it failed.
     failed: Mutex<Option<Instant>>,
 }
@@ -48,21 +48,21 @@ impl Collector {
 
     /// Returns `None` if the kubelet does not respond. One that failed recently is scraped again in the background,
     /// without waiting.
-    pub async fn window(&self, node: &str, url: &str) -> Option<Window> {
+    pub async fn node_samples(&self, node: &str, url: &str) -> Option<SamplePair> {
         let new =
             || Arc::new(Kubelet { client: self.client.clone(), last_window: None.into(), failed: Mutex::default() });
         let kubelet = self.nodes.lock().entry(node.to_owned()).or_insert_with(new).clone();
         if !kubelet.has_failed_within(MAX_BASELINE_AGE) {
-            return kubelet.window(node, url).await;
+            return kubelet.latest_samples(node, url).await;
         }
         if kubelet.last_window.try_lock().is_ok() {
             let (node, url) = (node.to_owned(), url.to_owned());
-            tokio::spawn(async move { kubelet.window(&node, &url).await });
+            tokio::spawn(async move { kubelet.latest_samples(&node, &url).await });
         }
         None
     }
 
-    pub fn retain(&self, exists: impl Fn(&str) -> bool) {
+    pub fn retain_nodes(&self, exists: impl Fn(&str) -> bool) {
         self.nodes.lock().retain(|node, _| exists(node));
     }
 }
@@ -72,7 +72,7 @@ impl Kubelet {
         self.failed.lock().is_some_and(|at| at.elapsed() < time.unsigned_abs())
     }
 
-    async fn window(&self, node: &str, url: &str) -> Option<Window> {
+    async fn latest_samples(&self, node: &str, url: &str) -> Option<SamplePair> {
         let mut last_window = self.last_window.lock().await;
         if self.has_failed_within(MAX_REUSE_AGE) {
             return None;
@@ -91,7 +91,7 @@ impl Kubelet {
         }
     }
 
-    async fn refresh(&self, last_window: Option<&Window>, url: &str) -> anyhow::Result<Window> {
+    async fn refresh(&self, last_window: Option<&SamplePair>, url: &str) -> anyhow::Result<SamplePair> {
         let age = |sample: &Sample| Timestamp::now().duration_since(sample.at);
         match last_window {
             Some(window) if age(&window.1) < MAX_REUSE_AGE => Ok(window.clone()),
@@ -101,22 +101,22 @@ impl Kubelet {
             }
             _ => {
                 let first = self.scrape(url).await?;
-                tokio::time::sleep(FIRST_WINDOW).await;
+                tokio::time::sleep(FIRST_SAMPLE_INTERVAL).await;
                 Ok((first, self.scrape(url).await?))
             }
         }
     }
 
-    async fn read(&self, url: &str) -> anyhow::Result<String> {
+    async fn fetch_metrics_text(&self, url: &str) -> anyhow::Result<String> {
         let request = Request::get(url).body(Body::from(Vec::<u8>::new()))?;
         let (head, body) = self.client.send(request).await?.into_parts();
-        let text = client::text_within(body, MAX_ANSWER_BYTES).await?;
+        let text = client::read_limited_text(body, MAX_ANSWER_BYTES).await?;
         anyhow::ensure!(head.status.is_success(), "{}: {text:.200}", head.status);
         Ok(text)
     }
 
     async fn scrape(&self, url: &str) -> anyhow::Result<Arc<Sample>> {
-        let answered = tokio::time::timeout(SCRAPE_TIMEOUT, self.read(url)).await;
+        let answered = tokio::time::timeout(SCRAPE_TIMEOUT, self.fetch_metrics_text(url)).await;
         let text = answered.context("request timed out")?;
         let text = text.with_context(|| format!("GET {url}"))?;
         Ok(Arc::new(Sample::parse(&text, Timestamp::now())))
@@ -136,7 +136,7 @@ mod tests {
             http::Response::builder().body(Body::from(Vec::<u8>::new()))
         });
         let collector = Collector::new(Client::new(service, "default"));
-        let scrape = || collector.window("n", "https://n/metrics/resource");
+        let scrape = || collector.node_samples("n", "https://n/metrics/resource");
         assert_eq!(futures::future::join(scrape(), scrape()).await, (None, None));
         assert!(begun.elapsed() < 2 * SCRAPE_TIMEOUT);
         tokio::time::sleep_until(back).await;
@@ -151,6 +151,6 @@ mod tests {
             http::Response::builder().body(Body::from(vec![b'#'; MAX_ANSWER_BYTES + 1]))
         });
         let collector = Collector::new(Client::new(service, "default"));
-        assert!(collector.window("n", "https://n/metrics/resource").await.is_none());
+        assert!(collector.node_samples("n", "https://n/metrics/resource").await.is_none());
     }
 }

@@ -15,7 +15,7 @@ use daemon::health::{self, Credential, Health};
 use daemon::tls::{ClientAuth, ReloadingCert, server_config};
 use http::StatusCode;
 
-use crate::api::Metrics;
+use crate::api::MetricsApi;
 use crate::collector::Collector;
 use crate::flags::Flags;
 
@@ -24,18 +24,18 @@ const NAME: &str = "kube-metrics";
 /// Serves until the token is cancelled.
 pub async fn run(flags: Flags, token: CancellationToken) -> anyhow::Result<()> {
     let client = client::connect(&flags.kubeconfig, NAME)?;
-    let collector = Collector::new(client::connect_anywhere(&flags.kubeconfig, NAME)?);
-    let metrics = Arc::new(Metrics { client: client.clone(), collector });
+    let collector = Collector::new(client::connect_any_host(&flags.kubeconfig, NAME)?);
+    let metrics = Arc::new(MetricsApi { client: client.clone(), collector });
     let health = Health::new();
-    health.resource(move |path, query| {
+    health.set_fallback_handler(move |path, query| {
         let metrics = metrics.clone();
         Box::pin(async move { metrics.answer(&path, &query).await })
     });
     let names = flags.requestheader_allowed_names;
-    health.review_with(move |credential, path| match credential {
+    health.set_authorizer(move |credential, path| match credential {
         // Tokens are for scrapers only. Requests for the API must pass the API server's authorization.
         Credential::Token(token) if matches!(path.as_str(), "/metrics" | "/metrics/slis") => {
-            Box::pin(review_scraper(client.clone(), token, path))
+            Box::pin(authorize_scraper(client.clone(), token, path))
         }
         credential => Box::pin(std::future::ready(check_client_certificate(&names, &credential))),
     });
@@ -49,7 +49,7 @@ pub async fn run(flags: Flags, token: CancellationToken) -> anyhow::Result<()> {
     Ok(())
 }
 
-async fn review_scraper(client: client::kube::Client, token: String, path: String) -> StatusCode {
+async fn authorize_scraper(client: client::kube::Client, token: String, path: String) -> StatusCode {
     client::delegation::review_token(client, token, path).await.unwrap_or_else(|error| {
         tracing::warn!(%error, "delegated authentication or authorization request to the API server failed");
         StatusCode::INTERNAL_SERVER_ERROR

@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 
 /// The cumulative CPU seconds and the current memory of a node or container.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
-pub struct Reading {
+pub struct UsageReading {
     pub cpu_seconds: f64,
     pub memory_bytes: f64,
     /// When the CPU time was measured, which is before the scrape if the kubelet caches it. `None` if it is missing.
@@ -25,13 +25,13 @@ pub struct Usage {
 }
 
 /// The namespace, pod name and container name.
-pub type Container = (String, String, String);
+pub type ContainerKey = (String, String, String);
 
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Sample {
     pub at: Timestamp,
-    pub node: Reading,
-    pub containers: BTreeMap<Container, Reading>,
+    pub node: UsageReading,
+    pub containers: BTreeMap<ContainerKey, UsageReading>,
 }
 
 impl Sample {
@@ -46,14 +46,14 @@ impl Sample {
             let mut words = value.split_whitespace();
             let Some(value) = words.next().and_then(|text| text.parse::<f64>().ok()) else { continue };
             let stamp = words.next().and_then(|text| Timestamp::from_millisecond(text.parse().ok()?).ok());
-            let count = |used: &mut Reading| (used.cpu_seconds, used.at) = (value, stamp.or(Some(at)));
+            let count = |used: &mut UsageReading| (used.cpu_seconds, used.at) = (value, stamp.or(Some(at)));
             let (name, labels) = series.split_once('{').unwrap_or((series, ""));
             match name {
                 "node_cpu_usage_seconds_total" => count(&mut sample.node),
                 "node_memory_working_set_bytes" => sample.node.memory_bytes = value,
-                "container_cpu_usage_seconds_total" => count(sample.container(labels)),
-                "container_memory_working_set_bytes" => sample.container(labels).memory_bytes = value,
-                "container_start_time_seconds" => sample.container(labels).start_seconds = Some(value),
+                "container_cpu_usage_seconds_total" => count(sample.container_reading(labels)),
+                "container_memory_working_set_bytes" => sample.container_reading(labels).memory_bytes = value,
+                "container_start_time_seconds" => sample.container_reading(labels).start_seconds = Some(value),
                 _ => {}
             }
         }
@@ -75,7 +75,7 @@ impl Sample {
         baseline
     }
 
-    fn container(&mut self, labels: &str) -> &mut Reading {
+    fn container_reading(&mut self, labels: &str) -> &mut UsageReading {
         // None of these names can hold a quote or a comma.
         let label = |name: &str| {
             let mut pairs = labels.split(',').filter_map(|pair| pair.split_once('='));
@@ -86,7 +86,7 @@ impl Sample {
 }
 
 /// Returns the usage in the API's units, nanocores and KiB, or `None` if the container restarted in between.
-pub fn usage(before: Reading, now: Reading) -> Option<Usage> {
+pub fn usage(before: UsageReading, now: UsageReading) -> Option<Usage> {
     let at = now.at?;
     let seconds = at.duration_since(before.at?).as_secs_f64();
     let cpu = (now.cpu_seconds - before.cpu_seconds) / seconds;
@@ -111,15 +111,16 @@ mod tests {
             scrape_error 0\n";
         let sample = Sample::parse(text, Timestamp::UNIX_EPOCH);
         let at = Timestamp::from_second(1_700_000_000).ok();
-        assert_eq!(sample.node, Reading { cpu_seconds: 12.5, memory_bytes: 2048.0, at, start_seconds: None });
+        assert_eq!(sample.node, UsageReading { cpu_seconds: 12.5, memory_bytes: 2048.0, at, start_seconds: None });
         let container = ("ns".to_owned(), "p".to_owned(), "c".to_owned());
-        let used = Reading { cpu_seconds: 1.5, memory_bytes: 1_048_576.0, at: Some(sample.at), start_seconds: None };
+        let used =
+            UsageReading { cpu_seconds: 1.5, memory_bytes: 1_048_576.0, at: Some(sample.at), start_seconds: None };
         assert_eq!(sample.containers, BTreeMap::from([(container, used)]));
     }
 
     #[test]
     fn usage_between_two_readings() {
-        let at = |cpu_seconds: f64, second: i64| Reading {
+        let at = |cpu_seconds: f64, second: i64| UsageReading {
             cpu_seconds,
             memory_bytes: 4096.0,
             at: Timestamp::from_second(second).ok(),
@@ -128,7 +129,7 @@ mod tests {
         let used = usage(at(1.0, 0), at(1.5, 10)).expect("it ran");
         assert_eq!(used.usage_json, json!({"cpu": "50000000n", "memory": "4Ki"}));
         assert_eq!(usage(at(2.0, 0), at(1.0, 10)), None, "it was started anew");
-        assert_eq!(usage(at(1.0, 0), Reading { start_seconds: Some(5.0), ..at(2.0, 10) }), None, "so was this");
+        assert_eq!(usage(at(1.0, 0), UsageReading { start_seconds: Some(5.0), ..at(2.0, 10) }), None, "so was this");
         assert_eq!(usage(at(1.0, 0), at(1.0, 0)), None);
     }
 

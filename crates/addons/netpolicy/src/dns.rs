@@ -16,10 +16,10 @@ use super::rule::{self, Ports, Protocol, Rule};
 
 pub const NAMESPACE: &str = "kube-system";
 /// Selects the EndpointSlices of the DNS add-on. There are none if DNS runs as pods.
-pub const SLICES: &str = "k8s-app=kube-dns,endpointslice.kubernetes.io/managed-by=addons.coxswain.io";
+pub const DNS_SLICE_SELECTOR: &str = "k8s-app=kube-dns,endpointslice.kubernetes.io/managed-by=addons.coxswain.io";
 
 /// Returns a stand-in pod with the addresses of all endpoints of a slice.
-pub fn stand_in(slice: &EndpointSlice) -> Arc<Pod> {
+pub fn placeholder_pod(slice: &EndpointSlice) -> Arc<Pod> {
     let ports = slice.ports.iter().flatten().filter_map(|port| {
         let (name, protocol) = (port.name.clone(), port.protocol.clone());
         Some(ContainerPort { name, protocol, container_port: port.port?, ..ContainerPort::default() })
@@ -36,11 +36,11 @@ pub fn stand_in(slice: &EndpointSlice) -> Arc<Pod> {
 }
 
 /// Returns the access to the stand-in pods that an egress rule in `namespace` allows.
-pub fn egress(listed: &NetworkPolicyEgressRule, namespace: &str, servers: &Pods<'_>) -> Option<Rule> {
-    let peers = rule::peers(listed.to.as_deref().unwrap_or_default(), namespace, servers);
+pub fn dns_egress_rule(listed: &NetworkPolicyEgressRule, namespace: &str, servers: &Pods<'_>) -> Option<Rule> {
+    let peers = rule::resolve_peers(listed.to.as_deref().unwrap_or_default(), namespace, servers);
     let reached =
         Vec::from_iter(servers.all().filter(|server| peers.as_ref().is_none_or(|it| rule::covers(it, server))));
-    let allowed = rule::ports(listed.ports.as_deref().unwrap_or_default(), &reached);
+    let allowed = rule::resolve_ports(listed.ports.as_deref().unwrap_or_default(), &reached);
     let mut ports = Ports::default();
     for (server, port) in reached.iter().flat_map(|server| server.ports().map(move |port| (server, port))) {
         let (protocol, number) = (Protocol::parse(port.protocol.as_deref())?, u16::try_from(port.container_port).ok()?);

@@ -22,12 +22,12 @@ pub enum Direction {
 }
 
 /// This node's rules for ingress and egress. A direction that no policy in the cluster restricts has no entry.
-pub type Plan = BTreeMap<Direction, Filter>;
+pub type NodePolicyRules = BTreeMap<Direction, DirectionRules>;
 
 /// The rules of one direction. An address that belongs to none of `pods` is denied, because it may be that of a new pod
 /// which a policy selects.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Filter {
+pub struct DirectionRules {
     /// All pods of this node.
     pub pods: Vec<LocalPod>,
     /// The policies that select a pod of this node.
@@ -49,25 +49,25 @@ pub struct Policy {
     pub rules: Vec<Rule>,
 }
 
-impl Filter {
+impl DirectionRules {
     pub fn isolated(&self) -> usize {
         self.pods.iter().filter(|pod| !pod.policies.is_empty()).count()
     }
 }
 
 /// Computes the rules for the pods on `node_name`. `servers` are the placeholder pods for kube-dns: see [`dns`].
-pub fn plan(node_name: &str, policies: &[Arc<NetworkPolicy>], pods: &Pods<'_>, servers: &Pods<'_>) -> Plan {
-    let mut specs: Vec<Spec<'_>> = policies.iter().filter_map(|p| Some((&p.metadata, p.spec.as_ref()?))).collect();
+pub fn plan(node_name: &str, policies: &[Arc<NetworkPolicy>], pods: &Pods<'_>, servers: &Pods<'_>) -> NodePolicyRules {
+    let mut specs: Vec<PolicyRef<'_>> = policies.iter().filter_map(|p| Some((&p.metadata, p.spec.as_ref()?))).collect();
     specs.sort_by_key(|(metadata, _)| (&metadata.namespace, &metadata.name));
     let local: Vec<&AddressedPod<'_>> = pods.all().filter(|member| member.is_on(node_name)).collect();
     let planned = |direction| {
-        let specs: Vec<Spec<'_>> = specs.iter().filter(|(_, spec)| restricts(spec, direction)).copied().collect();
-        (!specs.is_empty()).then(|| (direction, filter(direction, &specs, &local, pods, servers)))
+        let specs: Vec<PolicyRef<'_>> = specs.iter().filter(|(_, spec)| restricts(spec, direction)).copied().collect();
+        (!specs.is_empty()).then(|| (direction, direction_rules(direction, &specs, &local, pods, servers)))
     };
     [Direction::Egress, Direction::Ingress].into_iter().filter_map(planned).collect()
 }
 
-type Spec<'a> = (&'a ObjectMeta, &'a NetworkPolicySpec);
+type PolicyRef<'a> = (&'a ObjectMeta, &'a NetworkPolicySpec);
 
 pub(crate) fn restricts(spec: &NetworkPolicySpec, direction: Direction) -> bool {
     match (spec.policy_types.as_deref().unwrap_or_default(), direction) {
@@ -79,16 +79,19 @@ pub(crate) fn restricts(spec: &NetworkPolicySpec, direction: Direction) -> bool 
     }
 }
 
-fn filter(
+fn direction_rules(
     direction: Direction,
-    specs: &[Spec<'_>],
+    specs: &[PolicyRef<'_>],
     local: &[&AddressedPod<'_>],
     pods: &Pods<'_>,
     servers: &Pods<'_>,
-) -> Filter {
-    let subject =
-        |m: &&AddressedPod<'_>| LocalPod { name: key(&m.pod.metadata), ips: m.ips.clone(), policies: Vec::new() };
-    let mut filter = Filter { pods: local.iter().map(subject).collect(), policies: Vec::new() };
+) -> DirectionRules {
+    let subject = |m: &&AddressedPod<'_>| LocalPod {
+        name: namespaced_name(&m.pod.metadata),
+        ips: m.ips.clone(),
+        policies: Vec::new(),
+    };
+    let mut filter = DirectionRules { pods: local.iter().map(subject).collect(), policies: Vec::new() };
     let mut total_cost = BTreeMap::new();
     for (metadata, spec) in specs {
         let mut selected = Vec::new();
@@ -105,16 +108,16 @@ fn filter(
             let rules = match direction {
                 _ if new_total.is_none() => {
                     tracing::warn!(
-                        policy = key(metadata),
+                        policy = namespaced_name(metadata),
                         "namespace has too many NetworkPolicy rules and selectors; this policy allows no \
                              traffic until they are reduced"
                     );
                     Vec::new()
                 }
                 Direction::Ingress => ingress(spec, pods::namespace(metadata), &selected, pods),
-                Direction::Egress => egress(spec, pods::namespace(metadata), pods, servers),
+                Direction::Egress => egress_rules(spec, pods::namespace(metadata), pods, servers),
             };
-            filter.policies.push(Policy { name: key(metadata), rules });
+            filter.policies.push(Policy { name: namespaced_name(metadata), rules });
         }
     }
     filter
@@ -134,22 +137,24 @@ pub(crate) fn rule_cost(spec: &NetworkPolicySpec, direction: Direction) -> usize
 
 fn ingress(spec: &NetworkPolicySpec, namespace: &str, selected: &[&AddressedPod<'_>], pods: &Pods<'_>) -> Vec<Rule> {
     let rules = spec.ingress.iter().flatten().map(|listed| Rule {
-        peers: rule::peers(listed.from.as_deref().unwrap_or_default(), namespace, pods),
-        ports: rule::ports(listed.ports.as_deref().unwrap_or_default(), selected),
+        peers: rule::resolve_peers(listed.from.as_deref().unwrap_or_default(), namespace, pods),
+        ports: rule::resolve_ports(listed.ports.as_deref().unwrap_or_default(), selected),
     });
     rules.collect()
 }
 
-fn egress(spec: &NetworkPolicySpec, namespace: &str, pods: &Pods<'_>, servers: &Pods<'_>) -> Vec<Rule> {
+fn egress_rules(spec: &NetworkPolicySpec, namespace: &str, pods: &Pods<'_>, servers: &Pods<'_>) -> Vec<Rule> {
     let rules = spec.egress.iter().flatten().map(|listed| {
-        let peers = rule::peers(listed.to.as_deref().unwrap_or_default(), namespace, pods);
+        let peers = rule::resolve_peers(listed.to.as_deref().unwrap_or_default(), namespace, pods);
         let reached = pods.all().filter(|member| peers.as_ref().is_none_or(|peers| rule::covers(peers, member)));
-        let ports = rule::ports(listed.ports.as_deref().unwrap_or_default(), &reached.collect::<Vec<_>>());
+        let ports = rule::resolve_ports(listed.ports.as_deref().unwrap_or_default(), &reached.collect::<Vec<_>>());
         Rule { peers, ports }
     });
-    rules.chain(spec.egress.iter().flatten().filter_map(|listed| dns::egress(listed, namespace, servers))).collect()
+    rules
+        .chain(spec.egress.iter().flatten().filter_map(|listed| dns::dns_egress_rule(listed, namespace, servers)))
+        .collect()
 }
 
-pub(crate) fn key(metadata: &ObjectMeta) -> String {
+pub(crate) fn namespaced_name(metadata: &ObjectMeta) -> String {
     format!("{}/{}", pods::namespace(metadata), pods::name(metadata))
 }

@@ -26,7 +26,7 @@ impl<'a> Pods<'a> {
     pub fn new(pods: &'a [Arc<Pod>], namespaces: &'a [Arc<Namespace>]) -> Self {
         let mut pods: Vec<&Pod> = pods.iter().map(AsRef::as_ref).collect();
         pods.sort_by_key(|pod| (&pod.metadata.namespace, &pod.metadata.name));
-        let owners = owners(&pods);
+        let owners = pods_by_address(&pods);
         let mut by_namespace: BTreeMap<&str, Vec<AddressedPod<'_>>> = BTreeMap::new();
         for pod in pods {
             let ips: Vec<IpAddr> = addresses(pod).filter(|ip| std::ptr::eq(owners[ip], pod)).collect();
@@ -69,7 +69,7 @@ impl AddressedPod<'_> {
 }
 
 /// Removes the fields that plans do not read, because a node may hold every pod of the cluster.
-pub fn trim(pod: &mut Pod) {
+pub fn trim_pod(pod: &mut Pod) {
     trim_metadata(&mut pod.metadata);
     pod.spec = pod.spec.take().map(|spec| {
         let named = ports(&spec).filter(|port| port.name.is_some()).cloned().collect::<Vec<_>>();
@@ -128,7 +128,7 @@ pub(crate) fn missing_sandbox(pod: &Pod) -> Option<&PodCondition> {
 
 /// Assigns each address to one pod, because a reused address may still be in the status of its previous pod. It prefers
 /// a pod that has a sandbox, then one that is not being deleted, then the newer one.
-fn owners<'a>(pods: &[&'a Pod]) -> BTreeMap<IpAddr, &'a Pod> {
+fn pods_by_address<'a>(pods: &[&'a Pod]) -> BTreeMap<IpAddr, &'a Pod> {
     let mut pods = pods.to_vec();
     pods.sort_by_key(|pod| {
         (missing_sandbox(pod).is_none(), pod.metadata.deletion_timestamp.is_none(), &pod.metadata.creation_timestamp)

@@ -54,10 +54,10 @@ impl Protocol {
 }
 
 /// Resolves the peers of a rule to CIDRs. `namespace` is that of the policy.
-pub fn peers(listed: &[NetworkPolicyPeer], namespace: &str, pods: &Pods<'_>) -> Option<Vec<IpNet>> {
+pub fn resolve_peers(listed: &[NetworkPolicyPeer], namespace: &str, pods: &Pods<'_>) -> Option<Vec<IpNet>> {
     let networks = |peer: &NetworkPolicyPeer| -> Vec<IpNet> {
         let candidates = match (&peer.ip_block, &peer.namespace_selector, &peer.pod_selector) {
-            (Some(ip_block), _, _) => return block(ip_block).unwrap_or_default(),
+            (Some(ip_block), _, _) => return ip_block_cidrs(ip_block).unwrap_or_default(),
             (None, Some(namespaces), _) => pods.in_namespaces(namespaces),
             (None, None, Some(_)) => pods.in_namespace(namespace).iter().collect(),
             (None, None, None) => Vec::new(),
@@ -72,17 +72,17 @@ pub fn peers(listed: &[NetworkPolicyPeer], namespace: &str, pods: &Pods<'_>) -> 
 }
 
 /// Resolves the ports of a rule. Named ports are looked up in the `destinations` pods.
-pub fn ports(listed: &[NetworkPolicyPort], destinations: &[&AddressedPod<'_>]) -> Option<Ports> {
+pub fn resolve_ports(listed: &[NetworkPolicyPort], destinations: &[&AddressedPod<'_>]) -> Option<Ports> {
     let mut ports = Ports::default();
     for port in listed {
         let Some(protocol) = Protocol::parse(port.protocol.as_deref()) else { continue };
         match &port.port {
             None => ports.numbered.push((protocol, 0..=u16::MAX)),
             Some(IntOrString::Int(first)) => {
-                ports.numbered.extend(range(*first, port.end_port).map(|range| (protocol, range)));
+                ports.numbered.extend(port_range(*first, port.end_port).map(|range| (protocol, range)));
             }
             Some(IntOrString::String(name)) => {
-                ports.named.extend(destinations.iter().flat_map(|member| named(member, name, protocol)));
+                ports.named.extend(destinations.iter().flat_map(|member| resolve_named_port(member, name, protocol)));
             }
         }
     }
@@ -97,12 +97,12 @@ pub fn covers(peers: &[IpNet], member: &AddressedPod<'_>) -> bool {
     })
 }
 
-fn range(first: i32, last: Option<i32>) -> Option<RangeInclusive<u16>> {
+fn port_range(first: i32, last: Option<i32>) -> Option<RangeInclusive<u16>> {
     let range = u16::try_from(first).ok()?..=u16::try_from(last.unwrap_or(first)).ok()?;
     (!range.is_empty()).then_some(range)
 }
 
-fn named(member: &AddressedPod<'_>, name: &str, protocol: Protocol) -> Vec<(IpAddr, Protocol, u16)> {
+fn resolve_named_port(member: &AddressedPod<'_>, name: &str, protocol: Protocol) -> Vec<(IpAddr, Protocol, u16)> {
     let with_name = member.ports().filter(|port| port.name.as_deref() == Some(name));
     let of_protocol = with_name.filter(|port| Protocol::parse(port.protocol.as_deref()) == Some(protocol));
     let numbers = of_protocol.filter_map(|port| u16::try_from(port.container_port).ok());
@@ -111,15 +111,15 @@ fn named(member: &AddressedPod<'_>, name: &str, protocol: Protocol) -> Vec<(IpAd
 
 /// Returns the CIDRs of an `ipBlock`. Its exceptions are subtracted here instead of being dropped by a rule, because
 /// another peer or policy may allow them.
-pub(crate) fn block(block: &IPBlock) -> Option<Vec<IpNet>> {
+pub(crate) fn ip_block_cidrs(block: &IPBlock) -> Option<Vec<IpNet>> {
     let parse = |text: &String| gosyntax::net::cidr(text).map(|network| network.trunc());
     let excluded = block.except.iter().flatten().map(parse).collect::<Option<Vec<_>>>()?;
-    Some(without(parse(&block.cidr)?, &excluded))
+    Some(subtract_cidrs(parse(&block.cidr)?, &excluded))
 }
 
 /// Subtracts `excluded` from a network by halving it: 10.0.0.0/24 without 10.0.0.64/26 is 10.0.0.0/26 and
 /// 10.0.0.128/25.
-pub(crate) fn without(network: IpNet, excluded: &[IpNet]) -> Vec<IpNet> {
+pub(crate) fn subtract_cidrs(network: IpNet, excluded: &[IpNet]) -> Vec<IpNet> {
     if excluded.iter().any(|exclusion| exclusion.contains(&network)) {
         return Vec::new();
     }
@@ -128,5 +128,5 @@ pub(crate) fn without(network: IpNet, excluded: &[IpNet]) -> Vec<IpNet> {
         return vec![network];
     }
     let halves = network.subnets(network.prefix_len() + 1).expect("it holds a smaller network");
-    halves.flat_map(|half| without(half, &inside)).collect()
+    halves.flat_map(|half| subtract_cidrs(half, &inside)).collect()
 }

@@ -18,8 +18,8 @@ const MAX_SCOPES: usize = 56;
 /// A peer with pod labels that spans more namespaces than this is watched cluster-wide.
 const MAX_NAMESPACES: usize = 4;
 // The limits on a label selector's keys, and on the values of each key, which keep the watch URL short.
-const MAX_KEYS: usize = 4;
-const MAX_VALUES: usize = 16;
+const MAX_SELECTOR_KEYS: usize = 4;
+const MAX_SELECTOR_VALUES: usize = 16;
 
 /// Selects the pods of one watch, by namespace, node and labels.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -46,11 +46,11 @@ impl Scope {
         let sets = selector.match_expressions.iter().flatten().filter(|term| term.operator == "In");
         let terms = equal.chain(sets.map(|term| (&term.key, term.values.as_deref().unwrap_or_default())));
         let valid = terms.filter(|(key, values)| {
-            (1..=MAX_VALUES).contains(&values.len())
+            (1..=MAX_SELECTOR_VALUES).contains(&values.len())
                 && names::qualified_name(key).is_empty()
                 && values.iter().all(|value| !value.is_empty() && names::label_value(value).is_empty())
         });
-        let labels = valid.take(MAX_KEYS).map(|(key, values)| (key.clone(), values.iter().cloned().collect()));
+        let labels = valid.take(MAX_SELECTOR_KEYS).map(|(key, values)| (key.clone(), values.iter().cloned().collect()));
         Self { labels: labels.collect(), ..Self::ALL }
     }
 
@@ -90,7 +90,7 @@ impl Scope {
         self.labels.retain(|key, values| {
             let Some(more) = other.labels.get(key) else { return false };
             values.extend(more.iter().cloned());
-            values.len() <= MAX_VALUES
+            values.len() <= MAX_SELECTOR_VALUES
         });
         self
     }
@@ -98,7 +98,7 @@ impl Scope {
 
 /// Returns scopes that contain every peer of the `local` pods. Pods that have no address yet count too, so that their
 /// peers are known when they start.
-pub(crate) fn of_peers(
+pub(crate) fn peer_scopes(
     policies: &[Arc<NetworkPolicy>],
     local: &[Arc<Pod>],
     namespaces: &[Arc<Namespace>],
@@ -136,7 +136,7 @@ fn selected_namespaces<'a>(peer: &NetworkPolicyPeer, own: &'a str, namespaces: &
 }
 
 /// Returns whether the `synced` watches have all pods of a selector peer.
-pub(crate) fn is_listed(
+pub(crate) fn is_peer_synced(
     peer: &NetworkPolicyPeer,
     own_namespace: &str,
     namespaces: &[Arc<Namespace>],

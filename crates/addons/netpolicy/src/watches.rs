@@ -13,7 +13,7 @@ use ipnet::IpNet;
 use k8s_openapi::api::core::v1::{Namespace, Pod};
 use k8s_openapi::api::networking::v1::NetworkPolicy;
 
-use crate::plan::{Plan, key};
+use crate::plan::{NodePolicyRules, namespaced_name};
 use crate::pods;
 use crate::scope::{self, Scope};
 
@@ -27,7 +27,7 @@ pub type PodCidrs<'a> = BTreeMap<&'a str, Vec<IpNet>>;
 
 /// The result of [`WatchPlanner::plan_watches`].
 #[derive(Debug)]
-pub struct Decision {
+pub struct WatchPlan {
     /// The watches to run besides that of the node's own pods: at most one more than [`MAX_WATCHES`].
     pub watches: BTreeSet<Scope>,
     /// The pods to compute the rules from.
@@ -41,13 +41,13 @@ pub struct Decision {
 }
 
 #[derive(Debug)]
-pub struct Planner {
+pub struct WatchPlanner {
     node_name: String,
     blocking_nodes: BTreeSet<String>,
     watches_all_until: Duration,
 }
 
-impl Planner {
+impl WatchPlanner {
     /// Creates the planner of a node that has no watches yet.
     pub fn new(node_name: &str) -> Self {
         Self { node_name: node_name.to_owned(), blocking_nodes: BTreeSet::new(), watches_all_until: Duration::ZERO }
@@ -59,7 +59,7 @@ impl Planner {
     }
 
     /// Decides from the node's `own` pods and those of its `synced` watches. `now` is any monotonic time.
-    pub fn plan(
+    pub fn plan_watches(
         &mut self,
         policies: &[Arc<NetworkPolicy>],
         namespaces: &[Arc<Namespace>],
@@ -67,17 +67,17 @@ impl Planner {
         own: &[Arc<Pod>],
         synced: &BTreeMap<Scope, Vec<Arc<Pod>>>,
         now: Duration,
-    ) -> Decision {
+    ) -> WatchPlan {
         let mut known = Vec::from_iter(own.iter().filter(|pod| pods::node(pod) == self.node_name).cloned());
-        let peers = scope::of_peers(policies, &known, namespaces);
+        let peers = scope::peer_scopes(policies, &known, namespaces);
         let is_synced = |scope: &Scope| synced.keys().any(|running| running.covers(scope));
         let mut is_complete = peers.iter().all(is_synced);
         let has_all = is_complete && peers.contains(&Scope::ALL);
         let mut wanted = peers.clone();
-        for pod in newest(synced).into_values().filter(|pod| pods::node(pod) != self.node_name) {
+        for pod in newest_pods(synced).into_values().filter(|pod| pods::node(pod) != self.node_name) {
             if !has_all && peers.iter().any(|scope| scope.contains(pod)) {
                 let is_guarded = pods::missing_sandbox(pod).is_none() && self.blocking_nodes.contains(pods::node(pod));
-                let mut reuse_scopes = reuse_scopes(pod, cidrs, is_guarded);
+                let mut reuse_scopes = address_reuse_scopes(pod, cidrs, is_guarded);
                 reuse_scopes.retain(|scope| scope != &Scope::of_node(&self.node_name));
                 let blocks_reuse = |scope: &Scope| is_guarded && *scope == Scope::of_node(pods::node(pod));
                 let is_admitted = reuse_scopes.iter().all(|scope| is_synced(scope) || blocks_reuse(scope));
@@ -92,8 +92,8 @@ impl Planner {
         let others = cidrs.iter().filter(|(name, _)| **name != self.node_name);
         let remote_cidrs = others.flat_map(|(_, cidrs)| cidrs).copied().collect();
         let synced = BTreeSet::from_iter(synced.keys().cloned());
-        Decision {
-            watches: self.transition(wanted, synced.clone(), now),
+        WatchPlan {
+            watches: self.next_watches(wanted, synced.clone(), now),
             pods: known,
             is_complete,
             now,
@@ -102,7 +102,7 @@ impl Planner {
         }
     }
 
-    fn transition(&mut self, wanted: BTreeSet<Scope>, synced: BTreeSet<Scope>, now: Duration) -> BTreeSet<Scope> {
+    fn next_watches(&mut self, wanted: BTreeSet<Scope>, synced: BTreeSet<Scope>, now: Duration) -> BTreeSet<Scope> {
         let overlapping = |wanted: BTreeSet<Scope>| if wanted.is_subset(&synced) { wanted } else { &wanted | &synced };
         let needs_all = wanted.contains(&Scope::ALL);
         let watches = overlapping(wanted);
@@ -118,12 +118,12 @@ impl Planner {
 ///
 /// To block it, the pod in the plan is renamed to a list of all those pods' names. No sandbox has that name, so
 /// kube-podnet blocks the bridge port.
-pub fn mark_reused_addresses(plan: &mut Plan, own: &[Arc<Pod>]) {
+pub fn mark_reused_addresses(plan: &mut NodePolicyRules, own: &[Arc<Pod>]) {
     for subject in plan.values_mut().flat_map(|filter| &mut filter.pods) {
         let claimants = own.iter().filter(|pod| {
             pods::missing_sandbox(pod).is_none() && pods::addresses(pod).any(|ip| subject.ips.contains(&ip))
         });
-        let names = BTreeSet::from_iter(claimants.map(|pod| key(&pod.metadata)));
+        let names = BTreeSet::from_iter(claimants.map(|pod| namespaced_name(&pod.metadata)));
         if names.len() > 1 {
             subject.name = Vec::from_iter(names).join("/or/");
         }
@@ -131,7 +131,7 @@ pub fn mark_reused_addresses(plan: &mut Plan, own: &[Arc<Pod>]) {
 }
 
 /// Returns the newest version of each pod, by namespace and name. Watches can overlap, and one can lag.
-fn newest(synced: &BTreeMap<Scope, Vec<Arc<Pod>>>) -> BTreeMap<(&str, &str), &Arc<Pod>> {
+fn newest_pods(synced: &BTreeMap<Scope, Vec<Arc<Pod>>>) -> BTreeMap<(&str, &str), &Arc<Pod>> {
     let version = |pod: &Pod| pod.metadata.resource_version.as_ref()?.parse::<u64>().ok();
     let mut newest = BTreeMap::new();
     for pod in synced.values().flatten() {
@@ -147,7 +147,7 @@ fn newest(synced: &BTreeMap<Scope, Vec<Arc<Pod>>>) -> BTreeMap<(&str, &str), &Ar
 ///
 /// `is_guarded` means that the pod's node would block such a pod. That node is still watched while `pod` terminates,
 /// when reuse is likeliest, in case its report is out of date.
-fn reuse_scopes(pod: &Pod, cidrs: &PodCidrs<'_>, is_guarded: bool) -> Vec<Scope> {
+fn address_reuse_scopes(pod: &Pod, cidrs: &PodCidrs<'_>, is_guarded: bool) -> Vec<Scope> {
     let watches_node = !is_guarded || pod.metadata.deletion_timestamp.is_some();
     let mut reuse_scopes = Vec::new();
     for ip in pods::addresses(pod) {

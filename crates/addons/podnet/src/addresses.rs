@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
 use anyhow::Context;
-use controllers::balancer::Range;
+use controllers::balancer::AddressRange;
 use futures::TryStreamExt;
 use netlink_packet_route::address::{AddressAttribute, AddressHeaderFlags, AddressMessage};
 use netlink_packet_route::link::LinkAttribute;
@@ -15,7 +15,7 @@ use rtnetlink::{AddressMessageBuilder, Handle};
 
 use crate::arp;
 
-const FOREVER: u32 = u32::MAX;
+const INFINITE_LIFETIME: u32 = u32::MAX;
 const MAX_LIST_ATTEMPTS: usize = 20;
 
 pub struct Addresses(Handle);
@@ -45,7 +45,7 @@ pub(crate) async fn list(handle: &Handle) -> anyhow::Result<Vec<AddressMessage>>
 fn service_address(link: u32, ip: IpAddr) -> AddressMessage {
     let builder = AddressMessageBuilder::<IpAddr>::new().ifindex(link).address(ip, if ip.is_ipv4() { 32 } else { 128 });
     // The preferred lifetime is zero, or the node would use it as the source of its own connections.
-    let mut message = builder.lifetimes(0, FOREVER).build();
+    let mut message = builder.lifetimes(0, INFINITE_LIFETIME).build();
     // Skip duplicate address detection: the previous node may still have the address, and IPv6 never uses one that
     // failed it.
     message.header.flags.set(AddressHeaderFlags::NoDad, ip.is_ipv6());
@@ -65,7 +65,7 @@ impl Addresses {
 
     /// Makes the node's addresses from the pool exactly `wanted`. They are added to the interface that has the node's
     /// `own` address.
-    pub async fn sync(&self, wanted: &BTreeSet<IpAddr>, pool: &[Range], own: &[IpAddr]) -> anyhow::Result<()> {
+    pub async fn sync(&self, wanted: &BTreeSet<IpAddr>, pool: &[AddressRange], own: &[IpAddr]) -> anyhow::Result<()> {
         let present = self.list().await?;
         // A failure for one address must not block the others.
         let mut outcome = Ok(());
@@ -76,7 +76,7 @@ impl Addresses {
         for ip in wanted.iter().filter(|ip| !own.contains(ip)) {
             let node_address = own.iter().filter(|own| own.is_ipv4() == ip.is_ipv4()).find_map(|own| present.get(own));
             let result = match present.get(ip) {
-                Some(message) => self.repair(message, *ip).await,
+                Some(message) => self.repair_address(message, *ip).await,
                 None => self.assign(node_address, *ip).await,
             };
             outcome = outcome.and(result);
@@ -85,7 +85,7 @@ impl Addresses {
     }
 
     /// Removes the pool's addresses that were added here. The node's own address is not deprecated, so it stays.
-    pub(crate) async fn remove_announced(&self, pool: &[Range]) -> anyhow::Result<()> {
+    pub(crate) async fn remove_announced(&self, pool: &[AddressRange]) -> anyhow::Result<()> {
         let present = self.list().await?;
         let own = Vec::from_iter(present.iter().filter(|(_, message)| is_preferred(message)).map(|(ip, _)| *ip));
         self.sync(&BTreeSet::new(), pool, &own).await
@@ -98,7 +98,7 @@ impl Addresses {
     }
 
     /// Updates an address that an earlier release added without the settings of [`service_address`].
-    async fn repair(&self, message: &AddressMessage, ip: IpAddr) -> anyhow::Result<()> {
+    async fn repair_address(&self, message: &AddressMessage, ip: IpAddr) -> anyhow::Result<()> {
         if message.header.flags.contains(AddressHeaderFlags::DadFailed) {
             // Remove the address first, because replacing it would keep the `DadFailed` flag.
             self.remove(message, ip).await?;

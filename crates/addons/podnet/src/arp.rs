@@ -11,11 +11,11 @@ const BROADCAST: [u8; 6] = [0xff; 6];
 const ETHERTYPE_ARP: u16 = 0x0806;
 const ETHERTYPE_IPV6: u16 = 0x86dd;
 const ALL_NODES: Ipv6Addr = Ipv6Addr::new(0xff02, 0, 0, 0, 0, 0, 0, 1);
-const ALL_NODES_HARDWARE: [u8; 6] = [0x33, 0x33, 0, 0, 0, 1];
+const ALL_NODES_MAC: [u8; 6] = [0x33, 0x33, 0, 0, 0, 1];
 const ICMPV6: u8 = 58;
 
 /// Returns an ARP announcement, which is a request for one's own address (RFC 5227).
-fn announcement(hardware: [u8; 6], ip: Ipv4Addr) -> Vec<u8> {
+fn gratuitous_arp(hardware: [u8; 6], ip: Ipv4Addr) -> Vec<u8> {
     // The ARP header: hardware type Ethernet, protocol IPv4, address lengths 6 and 4, operation "request".
     let header = [0, 1, 8, 0, 6, 4, 0, 1];
     let ethernet = [&BROADCAST[..], &hardware, &ETHERTYPE_ARP.to_be_bytes()].concat();
@@ -23,7 +23,7 @@ fn announcement(hardware: [u8; 6], ip: Ipv4Addr) -> Vec<u8> {
 }
 
 /// Returns an unsolicited neighbor advertisement (RFC 4861, 7.2.6).
-fn advertisement(hardware: [u8; 6], ip: Ipv6Addr) -> Vec<u8> {
+fn neighbor_advertisement(hardware: [u8; 6], ip: Ipv6Addr) -> Vec<u8> {
     const LENGTH: u8 = 32;
     // The message has the ICMPv6 type, the Override flag, the target address, and the link-layer address option.
     let mut message = [&[136_u8, 0, 0, 0, 0x20, 0, 0, 0][..], &ip.octets(), &[2, 1], &hardware].concat();
@@ -32,7 +32,7 @@ fn advertisement(hardware: [u8; 6], ip: Ipv6Addr) -> Vec<u8> {
     message[2..4].copy_from_slice(&sum.to_be_bytes());
     // Receivers accept neighbor discovery only with a hop limit of 255.
     let header = [0x60, 0, 0, 0, 0, LENGTH, ICMPV6, 255];
-    [&ALL_NODES_HARDWARE[..], &hardware, &ETHERTYPE_IPV6.to_be_bytes(), &header, &ends[..], &message[..]].concat()
+    [&ALL_NODES_MAC[..], &hardware, &ETHERTYPE_IPV6.to_be_bytes(), &header, &ends[..], &message[..]].concat()
 }
 
 /// Computes the Internet checksum (RFC 1071) of an even number of bytes.
@@ -45,8 +45,8 @@ fn checksum(bytes: &[u8]) -> u16 {
 
 pub fn announce(index: u32, hardware: [u8; 6], ip: IpAddr) -> io::Result<()> {
     match ip {
-        IpAddr::V4(ip) => send(index, ETHERTYPE_ARP, &announcement(hardware, ip)),
-        IpAddr::V6(ip) => send(index, ETHERTYPE_IPV6, &advertisement(hardware, ip)),
+        IpAddr::V4(ip) => send(index, ETHERTYPE_ARP, &gratuitous_arp(hardware, ip)),
+        IpAddr::V6(ip) => send(index, ETHERTYPE_IPV6, &neighbor_advertisement(hardware, ip)),
     }
 }
 
@@ -84,7 +84,7 @@ mod tests {
 
     #[test]
     fn an_announcement_asks_for_its_own_address() {
-        let frame = announcement([2, 0, 0, 0, 0, 7], Ipv4Addr::new(10, 0, 0, 9));
+        let frame = gratuitous_arp([2, 0, 0, 0, 0, 7], Ipv4Addr::new(10, 0, 0, 9));
         assert_eq!(frame.len(), 42);
         assert_eq!(
             (&frame[..6], &frame[6..12], &frame[12..14]),
@@ -96,8 +96,8 @@ mod tests {
     #[test]
     fn a_neighbor_advertisement_is_multicast_with_the_override_flag() {
         let ip = Ipv6Addr::new(0xfd09, 0, 0, 0, 0, 0, 0, 0x200);
-        let frame = advertisement([2, 0, 0, 0, 0, 7], ip);
-        assert_eq!(frame[..6], ALL_NODES_HARDWARE);
+        let frame = neighbor_advertisement([2, 0, 0, 0, 0, 7], ip);
+        assert_eq!(frame[..6], ALL_NODES_MAC);
         assert_eq!(frame[54..59], [136, 0, 0x56, 0x85, 0x20]);
         assert_eq!(frame[62..78], ip.octets());
         assert_eq!(frame[78..], [2, 1, 2, 0, 0, 0, 0, 7]);

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use client::informer::Informer;
-use controllers::balancer::{Range, announcing_node, ingress};
+use controllers::balancer::{AddressRange, announcing_node, ingress};
 use k8s_openapi::api::core::v1::{Node, Service};
 use k8s_openapi::api::discovery::v1::EndpointSlice;
 use kube::runtime::watcher;
@@ -22,9 +22,9 @@ use crate::plan::host_ips;
 const CHECK_PERIOD: Duration = Duration::from_secs(30);
 const RETRY_DELAY: Duration = Duration::from_secs(1);
 
-pub(crate) struct Balancers {
+pub(crate) struct LoadBalancerAnnouncer {
     node_name: String,
-    pool: Vec<Range>,
+    pool: Vec<AddressRange>,
     nodes: Informer<Node>,
     services: Informer<Service>,
     slices: Informer<EndpointSlice>,
@@ -32,11 +32,11 @@ pub(crate) struct Balancers {
     wake: Arc<Notify>,
 }
 
-impl Balancers {
+impl LoadBalancerAnnouncer {
     pub fn new(
         client: &Client,
         node_name: &str,
-        pool: Vec<Range>,
+        pool: Vec<AddressRange>,
         nodes: Informer<Node>,
         wake: Arc<Notify>,
         token: &CancellationToken,
@@ -82,10 +82,10 @@ impl Balancers {
         let nodes = self.nodes.list();
         let own = nodes.iter().find(|node| node.metadata.name.as_deref() == Some(&self.node_name));
         let ips = own.map(|node| host_ips(node)).unwrap_or_default();
-        self.addresses.sync(&self.wanted(&nodes), &self.pool, &ips).await
+        self.addresses.sync(&self.wanted_addresses(&nodes), &self.pool, &ips).await
     }
 
-    fn wanted(&self, nodes: &[Arc<Node>]) -> BTreeSet<IpAddr> {
+    fn wanted_addresses(&self, nodes: &[Arc<Node>]) -> BTreeSet<IpAddr> {
         let (services, slices) = (self.services.list(), self.slices.list());
         let assigned = services.iter().flat_map(|service| ingress(service).into_iter().map(move |ip| (service, ip)));
         let pooled = assigned.filter(|(_, ip)| self.pool.iter().any(|range| range.contains(ip)));

@@ -16,7 +16,7 @@ use crate::routes::Netlink;
 
 /// The index of the loopback interface in every namespace. No packet leaves the node through it, whatever addresses it
 /// has.
-const LOOPBACK: u32 = 1;
+const LOOPBACK_INDEX: u32 = 1;
 
 /// Removes the gateway addresses of earlier pod CIDRs. A node that registers again may get a different CIDR.
 pub async fn remove_stale_gateways(netlink: &Netlink, bridge: &str, pod_cidrs: &[IpNet]) -> anyhow::Result<()> {
@@ -45,13 +45,13 @@ pub async fn remove_stale_gateways(netlink: &Netlink, bridge: &str, pod_cidrs: &
 /// the bridge plugin then fails every later ADD.
 pub async fn pin_mac(handle: &Handle, index: u32) -> Result<(), rtnetlink::Error> {
     /// A locally administered MAC address, which is never seen outside the node.
-    const FALLBACK: [u8; 6] = [0x02, 0x63, 0x6f, 0x78, 0x00, 0x01];
+    const FALLBACK_MAC: [u8; 6] = [0x02, 0x63, 0x6f, 0x78, 0x00, 0x01];
     let link = handle.link().dump().match_ifindex(index).execute().try_next().await?;
     let current = link.into_iter().flat_map(|link| link.attributes).find_map(|attribute| match attribute {
         LinkAttribute::Address(mac) if mac != [0; 6] => Some(mac),
         _ => None,
     });
-    let mac = current.unwrap_or_else(|| FALLBACK.to_vec());
+    let mac = current.unwrap_or_else(|| FALLBACK_MAC.to_vec());
     handle.link().set(LinkUnspec::new_with_ifindex(index).address(mac).build()).execute().await
 }
 
@@ -69,5 +69,5 @@ pub async fn uplink_names(netlink: &Netlink, own: &BTreeSet<IpAddr>) -> anyhow::
 async fn uplinks(netlink: &Netlink, own: &BTreeSet<IpAddr>) -> anyhow::Result<BTreeSet<u32>> {
     let all = addresses::list(&netlink.handle).await?;
     let ours = all.iter().filter(|message| address(message).is_some_and(|ip| own.contains(&ip)));
-    Ok(ours.map(|message| message.header.index).filter(|index| *index != LOOPBACK).collect())
+    Ok(ours.map(|message| message.header.index).filter(|index| *index != LOOPBACK_INDEX).collect())
 }

@@ -12,17 +12,17 @@ use crate::cni;
 
 /// How long a program that rewrites the file in place gets to finish.
 const REWRITE_GRACE: Duration = Duration::from_millis(500);
-const EARLIER_VERSION: &str = "1.0.0";
+const EARLIER_CNI_VERSION: &str = "1.0.0";
 
 /// Writes the configuration list `ours` into `dir`, with the plugins that are chained into the present file.
-pub async fn write(dir: &Path, ours: &str) -> anyhow::Result<()> {
+pub async fn write_conflist(dir: &Path, ours: &str) -> anyhow::Result<()> {
     let path = dir.join(cni::FILE_NAME);
     let mut present = std::fs::read_to_string(&path).ok();
     if present.as_deref().is_some_and(|text| parse(text).is_none()) {
         tokio::time::sleep(REWRITE_GRACE).await;
         present = std::fs::read_to_string(&path).ok();
     }
-    let merged = present.as_deref().and_then(|present| merge(ours, present));
+    let merged = present.as_deref().and_then(|present| merge_conflist(ours, present));
     if present.is_some() && merged.is_none() {
         tracing::warn!(path = %path.display(), "replacing an invalid CNI configuration, including its chained plugins");
     }
@@ -36,7 +36,7 @@ fn parse(text: &str) -> Option<Value> {
 /// Returns `present` with our parts up to date, or `None` if it is not a list that includes our main plugin.
 ///
 /// A file that needs no change keeps its text, because the agents of service meshes react to every change.
-fn merge(ours: &str, present: &str) -> Option<String> {
+fn merge_conflist(ours: &str, present: &str) -> Option<String> {
     let (mut list, found) = (parse(ours)?, parse(present)?);
     let mut plugins = found["plugins"].as_array()?.clone();
     // Without a type, the runtime would refuse the whole list.
@@ -55,8 +55,8 @@ fn merge(ours: &str, present: &str) -> Option<String> {
         plugins.insert(index, own.clone());
         previous = Some(index);
     }
-    if found["cniVersion"] == EARLIER_VERSION && plugins.len() > list["plugins"].as_array()?.len() {
-        list["cniVersion"] = EARLIER_VERSION.into();
+    if found["cniVersion"] == EARLIER_CNI_VERSION && plugins.len() > list["plugins"].as_array()?.len() {
+        list["cniVersion"] = EARLIER_CNI_VERSION.into();
     }
     list["plugins"] = plugins.into();
     Some(if list == found { present.to_owned() } else { format!("{list:#}\n") })
@@ -90,11 +90,11 @@ mod tests {
             ("[]".to_owned(), None),
             ("{".to_owned(), None),
         ] {
-            let merged = merge(&ours, &present);
+            let merged = merge_conflist(&ours, &present);
             assert_eq!(merged.as_deref().map(parse), expected.as_deref().map(parse), "{present}");
         }
         let current = list(&[bridge, portmap, mesh]);
-        assert_eq!(merge(&ours, &current), Some(current), "the text is kept");
+        assert_eq!(merge_conflist(&ours, &current), Some(current), "the text is kept");
     }
 
     #[test]
@@ -103,7 +103,7 @@ mod tests {
         let (ours, chained) = (list(&[bridge]).replace("1.0.0", "0.4.0"), list(&[bridge, mesh]));
         let other = chained.replace("1.0.0", "9");
         for (present, expected) in [(list(&[bridge]), "0.4.0"), (chained, "1.0.0"), (other, "0.4.0")] {
-            let merged = merge(&ours, &present).as_deref().and_then(parse).expect("a list");
+            let merged = merge_conflist(&ours, &present).as_deref().and_then(parse).expect("a list");
             assert_eq!(merged["cniVersion"], expected, "{present}");
         }
     }
@@ -114,7 +114,7 @@ mod tests {
         let (path, bridge) = (dir.path().join(cni::FILE_NAME), &json!({"type": "bridge"}));
         let (ours, chained) = (list(&[bridge]), list(&[bridge, &json!({"type": "mesh"})]));
         std::fs::write(&path, "").expect("truncated");
-        let mut writing = std::pin::pin!(write(dir.path(), &ours));
+        let mut writing = std::pin::pin!(write_conflist(dir.path(), &ours));
         assert!(futures::poll!(&mut writing).is_pending());
         std::fs::write(&path, &chained).expect("written");
         writing.await.expect("written");

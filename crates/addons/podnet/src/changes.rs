@@ -15,15 +15,15 @@ use rtnetlink::new_multicast_connection;
 use rtnetlink::packet_core::NetlinkPayload;
 use tokio::sync::watch;
 
-use crate::routes::{Hop, Routes};
+use crate::routes::{NextHop, Routes};
 
-pub struct Changes {
+pub struct NetlinkChanges {
     seen: Arc<AtomicBool>,
     /// The indices of our devices.
     tunnels: watch::Sender<BTreeSet<u32>>,
 }
 
-impl Changes {
+impl NetlinkChanges {
     /// Subscribes on a separate socket, so that a flood of notifications cannot displace a response. An address change
     /// is seen through its local route.
     pub fn watch() -> anyhow::Result<Self> {
@@ -41,13 +41,13 @@ impl Changes {
         Ok(changes)
     }
 
-    pub fn follow_tunnels(&self, routes: &Routes) {
-        let tunnel = |hop: &Hop| if let Hop::Tunnel(index) = hop { Some(*index) } else { None };
+    pub fn track_tunnel_links(&self, routes: &Routes) {
+        let tunnel = |hop: &NextHop| if let NextHop::Tunnel(index) = hop { Some(*index) } else { None };
         self.tunnels.send_replace(routes.values().filter_map(tunnel).collect());
     }
 
     /// Returns whether there were changes since the last call.
-    pub fn take(&self) -> bool {
+    pub fn take_changed(&self) -> bool {
         self.seen.swap(false, Ordering::Relaxed)
     }
 }

@@ -27,7 +27,7 @@ pub async fn run(flags: &Flags) -> anyhow::Result<()> {
             }
             Err(error) => return Err(error).context("failed to read iptables rules"),
         };
-        let text = rules::cleanup(&save);
+        let text = rules::cleanup_script(&save);
         if !text.is_empty() {
             iptables.restore(&text).await.context("failed to remove pod network iptables rules")?;
         }

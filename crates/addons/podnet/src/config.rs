@@ -4,7 +4,7 @@ use std::net::SocketAddr;
 use std::path::PathBuf;
 
 use anyhow::{Context, ensure};
-use controllers::balancer::Range;
+use controllers::balancer::AddressRange;
 use daemon::flags::BooleanArg as _;
 use ipnet::IpNet;
 
@@ -58,7 +58,7 @@ pub struct Flags {
     /// IP pool for LoadBalancer Services, as comma-separated CIDRs or `FIRST-LAST` ranges. Each assigned IP is
     /// announced by one node. Must match the same flag of kube-controller-manager
     #[arg(long, value_delimiter = ',')]
-    pub load_balancer_addresses: Vec<Range>,
+    pub load_balancer_addresses: Vec<AddressRange>,
     /// Enforce NetworkPolicies (requires `nft`) and drop spoofed traffic from pods. If false, existing rules for both
     /// are removed from the node
     #[arg(long, default_value_t = true, boolean())]
@@ -96,7 +96,7 @@ pub struct Config {
     pub cluster_cidrs: Vec<IpNet>,
     pub bridge_name: String,
     pub mtu: u32,
-    pub load_balancer_addresses: Vec<Range>,
+    pub load_balancer_addresses: Vec<AddressRange>,
     pub network_policy: bool,
     pub metrics_address: Option<SocketAddr>,
 }

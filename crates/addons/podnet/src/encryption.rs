@@ -13,12 +13,12 @@ use crate::wireguard::peers::{self, KEY_ANNOTATION};
 /// The most nodes that one Event names.
 const MAX_NAMED_NODES: usize = 10;
 
-pub struct Encryption {
+pub struct EncryptionStatus {
     blocked: NodeWarning,
     is_plaintext_blocked: watch::Sender<bool>,
 }
 
-impl Encryption {
+impl EncryptionStatus {
     pub fn new(blocked: NodeWarning) -> Self {
         Self { blocked, is_plaintext_blocked: watch::Sender::new(false) }
     }
@@ -27,11 +27,11 @@ impl Encryption {
     pub fn update(&mut self, tunnel: &Tunnel, error: Option<&anyhow::Error>) {
         self.is_plaintext_blocked.send_replace(tunnel.is_plaintext_blocked);
         let problem = error.map(|error| format!("pod traffic to other nodes may be blocked: {error:#}"));
-        self.blocked.set(problem.or_else(|| describe(&tunnel.blocked)));
+        self.blocked.set(problem.or_else(|| describe_blocked_nodes(&tunnel.blocked)));
     }
 }
 
-fn describe(nodes: &[String]) -> Option<String> {
+fn describe_blocked_nodes(nodes: &[String]) -> Option<String> {
     let named = nodes[..nodes.len().min(MAX_NAMED_NODES)].join(", ");
     let more = if nodes.len() > MAX_NAMED_NODES { " and others" } else { "" };
     (!nodes.is_empty()).then(|| {
@@ -43,7 +43,7 @@ fn describe(nodes: &[String]) -> Option<String> {
 }
 
 /// Completes when pods can no longer send unencrypted traffic to other nodes, or at once without `encryption`.
-pub fn plaintext_blocked(encryption: Option<&Encryption>) -> impl Future<Output = ()> + use<> {
+pub fn plaintext_blocked(encryption: Option<&EncryptionStatus>) -> impl Future<Output = ()> + use<> {
     let receiver = encryption.map(|encryption| encryption.is_plaintext_blocked.subscribe());
     async move {
         // The sender is dropped only when the daemon stops.
@@ -57,7 +57,7 @@ pub fn plaintext_blocked(encryption: Option<&Encryption>) -> impl Future<Output 
 
 /// Sets or removes the Node's WireGuard key annotation. Patching `nodes/status` needs no further RBAC permission.
 pub async fn publish_key(nodes: &Api<Node>, node: &Node, key: Option<&String>) -> Result<(), kube::Error> {
-    if peers::key(node) == key {
+    if peers::public_key_of(node) == key {
         return Ok(());
     }
     let patch = Patch::Merge(json!({"metadata": {"annotations": {KEY_ANNOTATION: key}}}));

@@ -13,23 +13,23 @@ use std::time::Duration;
 use anyhow::Context;
 
 /// Users see this name in the `FailedCreatePodSandBox` Event.
-const LINK: &str = "kube-podnet-is-ready";
+const READY_LINK_NAME: &str = "kube-podnet-is-ready";
 const EMPTY_FILE: &str = ".kube-podnet-gate";
 const CHECK_PERIOD: Duration = Duration::from_secs(10);
 
 /// Returns the symlink's path, which the CNI configuration names as its `resolvConf` file.
 pub fn path(state_dir: &Path) -> PathBuf {
-    state_dir.join(LINK)
+    state_dir.join(READY_LINK_NAME)
 }
 
-pub struct Gate {
+pub struct SandboxGate {
     state_dir: PathBuf,
     /// The descriptor that the symlink goes through. It is the directory and not the file, so that the link does not
     /// resolve if another process reuses our PID.
     open_dir: Option<File>,
 }
 
-impl Gate {
+impl SandboxGate {
     pub fn closed(state_dir: &Path) -> Self {
         Self { state_dir: state_dir.to_owned(), open_dir: None }
     }

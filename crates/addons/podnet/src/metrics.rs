@@ -17,8 +17,8 @@ impl Metrics {
         let registry = registry.sub_registry_with_prefix("kubepodnet");
         Self {
             sync_duration: sync_duration(registry, "Pod network sync duration in seconds"),
-            sync_errors: add(registry, "sync_errors", "Number of failed pod network syncs"),
-            routes: add(registry, "routes", "Number of desired routes to other nodes' pod CIDRs"),
+            sync_errors: register_metric(registry, "sync_errors", "Number of failed pod network syncs"),
+            routes: register_metric(registry, "routes", "Number of desired routes to other nodes' pod CIDRs"),
         }
     }
 }
@@ -39,16 +39,16 @@ impl PolicyMetrics {
         let isolated = |direction| format!("Number of pods on this node isolated for {direction} by a NetworkPolicy");
         Self {
             sync_duration: sync_duration(registry, "NetworkPolicy sync duration in seconds"),
-            sync_errors: add(registry, "sync_errors", "Number of failed NetworkPolicy syncs"),
-            writes: add(registry, "writes", "Number of updates to the NetworkPolicy nftables table"),
-            repairs: add(registry, "repairs", "Number of external changes detected in NetworkPolicy rules"),
-            ingress_isolated: add(registry, "ingress_isolated_pods", &isolated("ingress")),
-            egress_isolated: add(registry, "egress_isolated_pods", &isolated("egress")),
+            sync_errors: register_metric(registry, "sync_errors", "Number of failed NetworkPolicy syncs"),
+            writes: register_metric(registry, "writes", "Number of updates to the NetworkPolicy nftables table"),
+            repairs: register_metric(registry, "repairs", "Number of external changes detected in NetworkPolicy rules"),
+            ingress_isolated: register_metric(registry, "ingress_isolated_pods", &isolated("ingress")),
+            egress_isolated: register_metric(registry, "egress_isolated_pods", &isolated("egress")),
         }
     }
 }
 
-fn add<M: Metric + Clone + Default>(registry: &mut Registry, name: &str, help: &str) -> M {
+fn register_metric<M: Metric + Clone + Default>(registry: &mut Registry, name: &str, help: &str) -> M {
     let metric = M::default();
     registry.register(name, help, metric.clone());
     metric

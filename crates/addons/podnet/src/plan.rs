@@ -29,7 +29,7 @@ impl Plan {
 }
 
 /// Returns `None` if this node does not exist or has no pod CIDR yet.
-pub fn plan<'a>(node_name: &str, nodes: impl IntoIterator<Item = &'a Node>) -> Option<Plan> {
+pub fn desired_network<'a>(node_name: &str, nodes: impl IntoIterator<Item = &'a Node>) -> Option<Plan> {
     let mut own = None;
     let mut own_ips = BTreeSet::new();
     let mut routes = BTreeMap::new();
@@ -76,7 +76,7 @@ pub(crate) fn host_ips(node: &Node) -> Vec<IpAddr> {
         addresses.filter(|address| address.type_ == wanted).filter_map(|address| address.address.parse().ok()).collect()
     };
     let mut ips = of_type("InternalIP");
-    for fallback in provided_ips(node).into_iter().chain(of_type("ExternalIP")) {
+    for fallback in kubelet_provided_ips(node).into_iter().chain(of_type("ExternalIP")) {
         if ips.iter().all(|ip| ip.is_ipv4() != fallback.is_ipv4()) {
             ips.push(fallback);
         }
@@ -85,7 +85,7 @@ pub(crate) fn host_ips(node: &Node) -> Vec<IpAddr> {
 }
 
 /// Returns the `--node-ip` of a kubelet that leaves its addresses to a cloud controller.
-pub(crate) fn provided_ips(node: &Node) -> Vec<IpAddr> {
+pub(crate) fn kubelet_provided_ips(node: &Node) -> Vec<IpAddr> {
     let provided = node.metadata.annotations.as_ref().and_then(|all| all.get("alpha.kubernetes.io/provided-node-ip"));
     provided.into_iter().flat_map(|ips| ips.split(',')).filter_map(|ip| ip.parse().ok()).collect()
 }
@@ -93,7 +93,7 @@ pub(crate) fn provided_ips(node: &Node) -> Vec<IpAddr> {
 /// Returns every known address of every node.
 pub(crate) fn node_addresses(nodes: &[Arc<Node>]) -> BTreeSet<IpAddr> {
     let addresses = nodes.iter().filter_map(|node| node.status.as_ref()?.addresses.as_ref()).flatten();
-    let provided = nodes.iter().flat_map(|node| provided_ips(node));
+    let provided = nodes.iter().flat_map(|node| kubelet_provided_ips(node));
     addresses.filter_map(|address| address.address.parse().ok()).chain(provided).collect()
 }
 
@@ -115,7 +115,7 @@ mod tests {
     type Expected<'a> = Option<(&'a [&'a str], &'a [(&'a str, &'a str)])>;
 
     fn check(nodes: &[Node], expected: Expected<'_>) {
-        let plan = plan("a", nodes).map(|plan| {
+        let plan = desired_network("a", nodes).map(|plan| {
             let routes = plan.routes.iter().map(|(cidr, via)| (cidr.to_string(), via.to_string())).collect::<Vec<_>>();
             (plan.pod_cidrs.iter().map(ToString::to_string).collect::<Vec<_>>(), routes)
         });
@@ -151,7 +151,8 @@ mod tests {
             node("b", "192.168.0.2", &["10.244.1.0/24"]),
             node("c", "192.168.0.3", &["192.0.2.0/24"]),
         ];
-        let (mut plan, net) = (plan("a", &nodes).expect("a plan"), |text: &str| text.parse::<IpNet>().expect("a CIDR"));
+        let (mut plan, net) =
+            (desired_network("a", &nodes).expect("a plan"), |text: &str| text.parse::<IpNet>().expect("a CIDR"));
         assert!(plan.remove_foreign_routes(&[net("10.9.0.0/16")]).is_empty());
         assert_eq!(plan.remove_foreign_routes(&[net("10.244.0.0/16")]), [net("192.0.2.0/24")]);
         assert_eq!(Vec::from_iter(plan.routes.into_keys()), [net("10.244.1.0/24")]);

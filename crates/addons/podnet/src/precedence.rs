@@ -18,19 +18,19 @@ pub async fn run(dir: PathBuf, mut warning: NodeWarning) {
     loop {
         let failed =
             |error| Some(format!("failed to check for other CNI configurations in {}: {error}", dir.display()));
-        warning.set(sync(&dir).unwrap_or_else(failed));
+        warning.set(sync_override_link(&dir).unwrap_or_else(failed));
         files.changed().await;
     }
 }
 
 /// Adds or removes the symlink, and describes the conflict if there is one.
-fn sync(dir: &Path) -> io::Result<Option<String>> {
+fn sync_override_link(dir: &Path) -> io::Result<Option<String>> {
     let link = dir.join(OVERRIDE_NAME);
-    if link.is_file() && !link.is_symlink() && parsed(&link)["name"] == NETWORK_NAME {
+    if link.is_file() && !link.is_symlink() && read_json(&link)["name"] == NETWORK_NAME {
         // A service mesh replaced the symlink with a copy that includes its plugin.
         std::fs::rename(&link, dir.join(FILE_NAME))?;
     }
-    let Some(other) = conflicting(dir)? else { return cni::remove_if_present(&link).map(|()| None) };
+    let Some(other) = conflicting_config(dir)? else { return cni::remove_if_present(&link).map(|()| None) };
     if !link.is_symlink() {
         // Until our file is written the link dangles, and the runtime reports that the network is not ready.
         cni::replace_symlink(Path::new(FILE_NAME), &link)?;
@@ -46,17 +46,17 @@ fn sync(dir: &Path) -> io::Result<Option<String>> {
 }
 
 /// Returns the file that the runtime would use without the symlink, unless that leads to our network.
-fn conflicting(dir: &Path) -> io::Result<Option<PathBuf>> {
+fn conflicting_config(dir: &Path) -> io::Result<Option<PathBuf>> {
     let paths = std::fs::read_dir(dir)?.map(|entry| Ok(entry?.path())).collect::<io::Result<Vec<_>>>()?;
     let is_read = |path: &PathBuf| {
         [".conf", ".conflist", ".json"].iter().any(|suffix| path.to_string_lossy().ends_with(suffix)) && !path.is_dir()
     };
     let first = paths.into_iter().filter(is_read).filter(|path| !path.ends_with(OVERRIDE_NAME)).min();
-    Ok(first.filter(|path| !path.ends_with(FILE_NAME) && !leads_to_our_network(&parsed(path))))
+    Ok(first.filter(|path| !path.ends_with(FILE_NAME) && !leads_to_our_network(&read_json(path))))
 }
 
 /// Returns null for a file that is unreadable or not JSON.
-fn parsed(path: &Path) -> Value {
+fn read_json(path: &Path) -> Value {
     serde_json::from_slice(&std::fs::read(path).unwrap_or_default()).unwrap_or_default()
 }
 
@@ -83,8 +83,8 @@ mod tests {
         cni::write(dir, "ours").expect("written");
         std::fs::write(dir.join("10-calico.conflist"), "{}").expect("written");
         std::fs::write(&link, chained.to_string()).expect("written");
-        sync(dir).expect("synced");
-        assert_eq!((link.is_symlink(), parsed(&link)), (true, chained));
+        sync_override_link(dir).expect("synced");
+        assert_eq!((link.is_symlink(), read_json(&link)), (true, chained));
     }
 
     #[test]
@@ -107,11 +107,15 @@ mod tests {
             cni::write(dir, "ours").expect("written");
             std::fs::write(dir.join(name), config.to_string()).expect("written");
             for _ in 0..2 {
-                assert_eq!(sync(dir).expect("synced").is_some_and(|text| text.contains(name)), is_conflict, "{config}");
+                assert_eq!(
+                    sync_override_link(dir).expect("synced").is_some_and(|text| text.contains(name)),
+                    is_conflict,
+                    "{config}"
+                );
                 assert_eq!(link.exists(), is_conflict, "{config}");
             }
             std::fs::remove_file(dir.join(name)).expect("removed");
-            assert_eq!((sync(dir).expect("synced"), link.is_symlink()), (None, false));
+            assert_eq!((sync_override_link(dir).expect("synced"), link.is_symlink()), (None, false));
         }
     }
 }

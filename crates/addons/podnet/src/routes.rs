@@ -26,17 +26,17 @@ pub(crate) fn connect_handle() -> anyhow::Result<Handle> {
     Ok(handle)
 }
 
-pub type Routes = BTreeMap<IpNet, Hop>;
+pub type Routes = BTreeMap<IpNet, NextHop>;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Hop {
+pub enum NextHop {
     /// The node's address, on a link that we share.
     Direct(IpAddr),
     /// The index of a [`crate::vxlan`] device, on which the node has the first address of its pods' network.
     Tunnel(u32),
 }
 
-impl Hop {
+impl NextHop {
     fn gateway(self, destination: IpNet) -> IpAddr {
         match self {
             Self::Direct(gateway) => gateway,
@@ -96,25 +96,25 @@ impl Netlink {
         result
     }
 
-    async fn add(&self, destination: IpNet, hop: Hop) -> anyhow::Result<()> {
+    async fn add(&self, destination: IpNet, hop: NextHop) -> anyhow::Result<()> {
         let gateway = hop.gateway(destination);
         let replace = |route| self.handle.route().replace(route).execute();
-        let mut added = replace(message(destination, hop)).await;
+        let mut added = replace(route_message(destination, hop)).await;
         // Many kernels refuse an on-link IPv6 gateway that another interface's route covers, such as the direct route
         // that this one replaces. A route without a gateway moves the range to the tunnel first.
-        if let (Err(_), IpNet::V6(_), Hop::Tunnel(link)) = (&added, destination, hop)
+        if let (Err(_), IpNet::V6(_), NextHop::Tunnel(link)) = (&added, destination, hop)
             && replace(route_to(destination).output_interface(link).build()).await.is_ok()
         {
-            added = replace(message(destination, hop)).await;
+            added = replace(route_message(destination, hop)).await;
         }
         added.with_context(|| format!("cannot add the route to {destination} via {gateway}"))?;
         tracing::info!(%destination, %gateway, "added route to a node's pod CIDR");
         Ok(())
     }
 
-    async fn delete(&self, destination: IpNet, hop: Hop) -> anyhow::Result<()> {
+    async fn delete(&self, destination: IpNet, hop: NextHop) -> anyhow::Result<()> {
         let gateway = hop.gateway(destination);
-        let request = self.handle.route().del(message(destination, hop));
+        let request = self.handle.route().del(route_message(destination, hop));
         request.execute().await.with_context(|| format!("cannot delete the route to {destination}"))?;
         tracing::info!(%destination, %gateway, "deleted route to a node's pod CIDR");
         Ok(())
@@ -168,15 +168,15 @@ pub(crate) fn route_to(destination: IpNet) -> RouteMessageBuilder<IpAddr> {
     builder.destination_prefix(destination.addr(), destination.prefix_len())
 }
 
-fn message(destination: IpNet, hop: Hop) -> RouteMessage {
+fn route_message(destination: IpNet, hop: NextHop) -> RouteMessage {
     let builder = route_to(destination).gateway(hop.gateway(destination));
     match hop {
-        Hop::Direct(_) => builder.build(),
-        Hop::Tunnel(link) => builder.output_interface(link).onlink().build(),
+        NextHop::Direct(_) => builder.build(),
+        NextHop::Tunnel(link) => builder.output_interface(link).onlink().build(),
     }
 }
 
-fn parse_own_route(message: &RouteMessage) -> Option<(IpNet, Hop)> {
+fn parse_own_route(message: &RouteMessage) -> Option<(IpNet, NextHop)> {
     if message.header.protocol != PROTOCOL {
         return None;
     }
@@ -194,6 +194,6 @@ fn parse_own_route(message: &RouteMessage) -> Option<(IpNet, Hop)> {
             _ => {}
         }
     }
-    let hop = if gateway == destination { Hop::Tunnel(link?) } else { Hop::Direct(gateway?) };
+    let hop = if gateway == destination { NextHop::Tunnel(link?) } else { NextHop::Direct(gateway?) };
     Some((IpNet::new(destination?, message.header.destination_prefix_length).ok()?, hop))
 }

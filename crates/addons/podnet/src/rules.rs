@@ -9,8 +9,8 @@ const MASQUERADE_CHAIN: &str = "COX-PODNET-MASQ";
 const FORWARD_CHAIN: &str = "COX-PODNET-FWD";
 
 /// The number of rules in each of our chains.
-const MASQUERADE_RULES: usize = 4;
-const FORWARD_RULES: usize = 2;
+const MASQUERADE_RULE_COUNT: usize = 4;
+const FORWARD_RULE_COUNT: usize = 2;
 
 /// The jumps to our chains, as table, our chain, built-in chain and comment.
 pub(crate) const JUMPS: [(&str, &str, &str, &str); 2] = [
@@ -25,11 +25,11 @@ pub fn render(pod_cidr: IpNet, cluster_cidr: IpNet, random_fully: bool, save: &s
     for (table, chain, from, comment) in JUMPS {
         let _ = writeln!(text, "*{table}\n:{chain} - [0:0]");
         // Append the jump, so that kube-proxy's rejections and marks come first.
-        if !jumps(save, table, chain).any(|line| line.starts_with(&format!("-A {from} "))) {
+        if !jump_rules(save, table, chain).any(|line| line.starts_with(&format!("-A {from} "))) {
             let _ = writeln!(text, "-A {from} -m comment --comment \"{comment}\" -j {chain}");
         }
         text.push_str(&if table == "nat" {
-            masquerade(pod_cidr, cluster_cidr, random_fully)
+            masquerade_rules(pod_cidr, cluster_cidr, random_fully)
         } else {
             format!("-A {chain} -s {cluster_cidr} -j ACCEPT\n-A {chain} -d {cluster_cidr} -j ACCEPT\n")
         });
@@ -39,7 +39,7 @@ pub fn render(pod_cidr: IpNet, cluster_cidr: IpNet, random_fully: bool, save: &s
 }
 
 /// Traffic within the cluster keeps the pod's address, and multicast is not masqueraded because it gets no replies.
-fn masquerade(pod_cidr: IpNet, cluster_cidr: IpNet, random_fully: bool) -> String {
+fn masquerade_rules(pod_cidr: IpNet, cluster_cidr: IpNet, random_fully: bool) -> String {
     let chain = MASQUERADE_CHAIN;
     let multicast = if pod_cidr.addr().is_ipv4() { "224.0.0.0/4" } else { "ff00::/8" };
     let random = if random_fully { " --random-fully" } else { "" };
@@ -50,23 +50,23 @@ fn masquerade(pod_cidr: IpNet, cluster_cidr: IpNet, random_fully: bool) -> Strin
 }
 
 /// Returns whether all rules of [`render`] exist. Flushing a table leaves its chains, but empty.
-pub(crate) fn are_present(save: &str) -> bool {
+pub(crate) fn are_rules_present(save: &str) -> bool {
     JUMPS.iter().all(|(table, chain, from, _)| {
-        let wanted = if *table == "nat" { MASQUERADE_RULES } else { FORWARD_RULES };
+        let wanted = if *table == "nat" { MASQUERADE_RULE_COUNT } else { FORWARD_RULE_COUNT };
         let own = table_lines(save, table).filter(|line| line.starts_with(&format!("-A {chain} "))).count();
-        own == wanted && jumps(save, table, chain).any(|line| line.starts_with(&format!("-A {from} ")))
+        own == wanted && jump_rules(save, table, chain).any(|line| line.starts_with(&format!("-A {from} ")))
     })
 }
 
 /// Returns restore input that removes all of our rules, or an empty string if there are none.
-pub fn cleanup(save: &str) -> String {
+pub fn cleanup_script(save: &str) -> String {
     let mut text = String::new();
     for (table, chain, _, _) in JUMPS {
         if !table_lines(save, table).any(|line| line.starts_with(&format!(":{chain} "))) {
             continue;
         }
         let _ = writeln!(text, "*{table}\n:{chain} - [0:0]");
-        for line in jumps(save, table, chain) {
+        for line in jump_rules(save, table, chain) {
             let _ = writeln!(text, "{}", line.replacen("-A ", "-D ", 1));
         }
         let _ = writeln!(text, "-X {chain}\nCOMMIT");
@@ -74,7 +74,7 @@ pub fn cleanup(save: &str) -> String {
     text
 }
 
-fn jumps<'a>(save: &'a str, table: &'a str, chain: &'a str) -> impl Iterator<Item = &'a str> {
+fn jump_rules<'a>(save: &'a str, table: &'a str, chain: &'a str) -> impl Iterator<Item = &'a str> {
     table_lines(save, table).filter(move |line| line.rsplit_once(" -j ").is_some_and(|(_, target)| target == chain))
 }
 
@@ -102,11 +102,11 @@ mod tests {
     #[test]
     fn a_missing_rule_is_detected() {
         let fresh = render(net("10.244.1.0/24"), net("10.244.0.0/16"), true, "");
-        assert!(are_present(&fresh));
-        assert!(!are_present(""));
+        assert!(are_rules_present(&fresh));
+        assert!(!are_rules_present(""));
         for line in fresh.lines().filter(|line| line.starts_with("-A")) {
             let without: Vec<&str> = fresh.lines().filter(|other| *other != line).collect();
-            assert!(!are_present(&without.join("\n")), "without {line}");
+            assert!(!are_rules_present(&without.join("\n")), "without {line}");
         }
     }
 
@@ -126,7 +126,7 @@ mod tests {
     fn cleanup_takes_only_what_is_ours() {
         let expected = "*nat\n:COX-PODNET-MASQ - [0:0]\n\
             -D POSTROUTING -m comment --comment \"a b\" -j COX-PODNET-MASQ\n-X COX-PODNET-MASQ\nCOMMIT\n";
-        assert_eq!(cleanup(SAVED), expected);
-        assert_eq!(cleanup("*nat\n:POSTROUTING ACCEPT [0:0]\nCOMMIT\n"), "");
+        assert_eq!(cleanup_script(SAVED), expected);
+        assert_eq!(cleanup_script("*nat\n:POSTROUTING ACCEPT [0:0]\nCOMMIT\n"), "");
     }
 }

@@ -18,18 +18,18 @@ use tokio::sync::Notify;
 use tokio::time::{Instant, MissedTickBehavior};
 use tokio_util::sync::CancellationToken;
 
-use crate::balancers::Balancers;
+use crate::balancers::LoadBalancerAnnouncer;
 use crate::config::{Config, Mode};
-use crate::encryption::{self, Encryption};
-use crate::gate::Gate;
+use crate::encryption::{self, EncryptionStatus};
+use crate::gate::SandboxGate;
 use crate::metrics::Metrics;
-use crate::plan::plan;
+use crate::plan::desired_network;
 use crate::policy::marks;
 use crate::policy::run::{Enforcer, restrict_tunnels_only};
-use crate::ports::Ports;
+use crate::ports::BridgePortFilters;
 use crate::sync::Network;
 use crate::warning::NodeWarning;
-use crate::wireguard::peers::{self, Remotes};
+use crate::wireguard::peers::{self, RemoteNodes};
 use crate::{cni, precedence, status, wireguard};
 
 /// The interval of checks for flushed rules and changed sysctls, for which the kernel sends no notification.
@@ -53,7 +53,7 @@ pub async fn run(config: Config, token: CancellationToken) -> anyhow::Result<()>
     let api = Api::<Node>::all(client.clone());
     let balancing = Arc::new(Notify::new());
     let filtering = policies.as_ref().map(Enforcer::waker).unwrap_or_default();
-    let nodes = watch(&api, [wake.clone(), filtering.clone()], &balancing, &token);
+    let nodes = watch_nodes(&api, [wake.clone(), filtering.clone()], &balancing, &token);
     let is_encrypted = config.mode == Mode::Wireguard;
     let chains = is_encrypted.then(|| wireguard::filter::chains(&config.bridge_name, &config.cluster_cidrs));
     let chains = chains.unwrap_or_default();
@@ -65,7 +65,7 @@ pub async fn run(config: Config, token: CancellationToken) -> anyhow::Result<()>
             policies.always_marks = true;
             network.requires_tunnel_mark = true;
         }
-        if let Err(error) = policies.mark_existing().await {
+        if let Err(error) = policies.mark_accepted_packets().await {
             tracing::warn!(error = format!("{error:#}"), "failed to mark VXLAN packets; will retry");
         }
         if let Err(error) = policies.block_after_boot().await {
@@ -79,7 +79,7 @@ pub async fn run(config: Config, token: CancellationToken) -> anyhow::Result<()>
     let balancers = if pool.is_empty() {
         None
     } else {
-        Some(Balancers::new(&client, &config.node_name, pool, nodes.clone(), balancing, &token)?)
+        Some(LoadBalancerAnnouncer::new(&client, &config.node_name, pool, nodes.clone(), balancing, &token)?)
     };
     // A new node accepts no pods until it enforces policies. A node that already has pods keeps its routes in any case.
     let enforced = policies.as_ref().map(Enforcer::is_enforced).filter(|_| !cni::is_written(&config.cni_conf_dir));
@@ -89,11 +89,11 @@ pub async fn run(config: Config, token: CancellationToken) -> anyhow::Result<()>
     let warning = |reason| NodeWarning::new(&recorder, &config.node_name, reason);
     // Separate tasks, so that a long sync does not delay a new pod's filters. Dropping the set stops them.
     let mut guards = tokio::task::JoinSet::new();
-    let encryption = is_encrypted.then(|| Encryption::new(warning("PodTrafficBlocked")));
+    let encryption = is_encrypted.then(|| EncryptionStatus::new(warning("PodTrafficBlocked")));
     let (plaintext_blocked, gate) =
-        (encryption::plaintext_blocked(encryption.as_ref()), Gate::closed(&config.cni_state_dir));
+        (encryption::plaintext_blocked(encryption.as_ref()), SandboxGate::closed(&config.cni_state_dir));
     if is_encrypted || policies.is_some() {
-        network.require_gate();
+        network.require_sandbox_gate();
     }
     let isolated = policies.is_some().then(Arc::<AtomicBool>::default);
     if let Some((policies, isolated)) = policies.as_ref().zip(isolated.clone()) {
@@ -103,7 +103,12 @@ pub async fn run(config: Config, token: CancellationToken) -> anyhow::Result<()>
                 wake.notify_one();
             }
         };
-        let ports = Ports::new(&config)?.run(policies.applied(), gate, warning("PodIsolationFailed"), on_safe);
+        let ports = BridgePortFilters::new(&config)?.run(
+            policies.applied_rules(),
+            gate,
+            warning("PodIsolationFailed"),
+            on_safe,
+        );
         guards.spawn(plaintext_blocked.then(|()| ports));
         guards.spawn(precedence::run(config.cni_conf_dir.clone(), warning("CNIConfigConflict")));
     } else {
@@ -143,7 +148,7 @@ pub async fn run(config: Config, token: CancellationToken) -> anyhow::Result<()>
 
 /// In [`Mode::Wireguard`], makes other nodes' pods unreachable outside the tunnel. This needs no API server.
 pub async fn block_unencrypted(config: &Config) -> anyhow::Result<()> {
-    if config.mode == Mode::Wireguard { wireguard::block_early(&config.cluster_cidrs).await } else { Ok(()) }
+    if config.mode == Mode::Wireguard { wireguard::add_unreachable_routes(&config.cluster_cidrs).await } else { Ok(()) }
 }
 
 /// Only announces LoadBalancer addresses, beside another CNI plugin. The addresses stay when the token is cancelled.
@@ -155,8 +160,8 @@ pub async fn run_load_balancer_only(config: Config, token: CancellationToken) ->
     let synced = readiness_flag(&health, "load-balancer", "load balancer IPs are not synced");
     serve_metrics(config.metrics_address, health, &token).await?;
     let wake = Arc::new(Notify::new());
-    let nodes = watch(&Api::all(client.clone()), [], &wake, &token);
-    let balancers = Balancers::new(&client, &config.node_name, pool, nodes, wake, &token)?;
+    let nodes = watch_nodes(&Api::all(client.clone()), [], &wake, &token);
+    let balancers = LoadBalancerAnnouncer::new(&client, &config.node_name, pool, nodes, wake, &token)?;
     tracing::info!("announcing load balancer IPs only; another CNI plugin must provide the pod network");
     daemon::notify::ready();
     token.run_until_cancelled(balancers.run(|is_ok| synced.store(is_ok, Ordering::Relaxed))).await;
@@ -181,13 +186,13 @@ async fn serve_metrics(address: Option<SocketAddr>, health: Health, token: &Canc
 
 /// Undoes what an earlier run with `--network-policy` set up, apart from the policy table.
 async fn remove_isolation(config: &Config) -> anyhow::Result<()> {
-    Ports::new(config)?.detach_all().await?;
+    BridgePortFilters::new(config)?.detach_all().await?;
     cni::remove_if_present(&config.cni_conf_dir.join(cni::OVERRIDE_NAME))?;
     marks::remove().await
 }
 
 /// Notifies each of `wake` of changes that affect the pod network, and `balancing` of those that can move an address.
-fn watch<const N: usize>(
+fn watch_nodes<const N: usize>(
     api: &Api<Node>,
     wake: [Arc<Notify>; N],
     balancing: &Arc<Notify>,
@@ -226,8 +231,8 @@ fn relevant_fields(node: &Node) -> impl PartialEq {
     let status = node.status.as_ref();
     let available = status.and_then(|status| status.conditions.as_ref()).into_iter().flatten();
     let available = available.filter(|condition| condition.type_ == "NetworkUnavailable").cloned().collect::<Vec<_>>();
-    let peer = (peers::key(node).cloned(), peers::is_control_plane(node));
-    (spec, status.and_then(|status| status.addresses.clone()), crate::plan::provided_ips(node), available, peer)
+    let peer = (peers::public_key_of(node).cloned(), peers::is_control_plane(node));
+    (spec, status.and_then(|status| status.addresses.clone()), crate::plan::kubelet_provided_ips(node), available, peer)
 }
 
 struct SyncLoop {
@@ -235,7 +240,7 @@ struct SyncLoop {
     cluster_cidrs: Vec<IpNet>,
     foreign_routes: NodeWarning,
     /// `None` unless the mode is `wireguard`.
-    encryption: Option<Encryption>,
+    encryption: Option<EncryptionStatus>,
     network: Network,
     nodes: Informer<Node>,
     api: Api<Node>,
@@ -274,7 +279,7 @@ impl SyncLoop {
     async fn sync(&mut self) -> anyhow::Result<()> {
         let started = Instant::now();
         let nodes = self.nodes.list();
-        let Some(mut plan) = plan(&self.node_name, nodes.iter().map(AsRef::as_ref)) else {
+        let Some(mut plan) = desired_network(&self.node_name, nodes.iter().map(AsRef::as_ref)) else {
             tracing::info!(node = self.node_name, "waiting for spec.podCIDR to be assigned to this node");
             return Ok(());
         };
@@ -283,7 +288,7 @@ impl SyncLoop {
         self.foreign_routes.set((!foreign.is_empty()).then(describe));
         self.metrics.routes.set(i64::try_from(plan.routes.len()).unwrap_or(i64::MAX));
         if self.encryption.is_some() {
-            self.network.tunnel.remotes = Remotes::of(&plan, nodes.iter().map(AsRef::as_ref));
+            self.network.tunnel.remotes = RemoteNodes::of(&plan, nodes.iter().map(AsRef::as_ref));
         }
         let synced = self.network.sync(&plan).await;
         if let Some(encryption) = &mut self.encryption {
@@ -293,7 +298,7 @@ impl SyncLoop {
             // Even if a route failed, withdraw the report of isolation if that was disabled, because other nodes rely
             // on it.
             if let Some(node) = self.own_node().filter(|node| status::reports_isolation(node))
-                && let Err(error) = self.report(&node).await
+                && let Err(error) = self.update_node_condition(&node).await
             {
                 tracing::warn!(%error, "failed to report that pod isolation is disabled; will retry");
             }
@@ -306,7 +311,7 @@ impl SyncLoop {
         if let Some(node) = self.own_node() {
             // Publish the key before the condition, so that other nodes do not report this one as lacking encryption.
             encryption::publish_key(&self.api, &node, self.network.tunnel.public_key.as_ref()).await?;
-            self.report(&node).await?;
+            self.update_node_condition(&node).await?;
         }
         Ok(())
     }
@@ -317,10 +322,10 @@ impl SyncLoop {
 
     /// Updates the Node's condition. A restart or a later failure does not withdraw a report of isolation, because the
     /// filters stay attached and the gate refuses new pods.
-    async fn report(&self, node: &Node) -> Result<(), kube::Error> {
+    async fn update_node_condition(&self, node: &Node) -> Result<(), kube::Error> {
         let isolates =
             self.isolated.as_ref().is_some_and(|it| it.load(Ordering::Relaxed) || status::reports_isolation(node));
-        status::report(&self.api, node, isolates).await
+        status::update_condition(&self.api, node, isolates).await
     }
 
     /// Returns when a sync is needed, or a failed one should be retried.

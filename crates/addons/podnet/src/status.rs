@@ -17,7 +17,7 @@ fn condition(node: &Node) -> Option<&NodeCondition> {
     node.status.as_ref()?.conditions.iter().flatten().find(|condition| condition.type_ == CONDITION)
 }
 
-fn reports(node: &Node, reason: &str) -> bool {
+fn has_reason(node: &Node, reason: &str) -> bool {
     condition(node).is_some_and(|condition| condition.status == "False" && condition.reason.as_deref() == Some(reason))
 }
 
@@ -29,12 +29,12 @@ pub(crate) fn reports_network(node: &Node) -> bool {
 /// Returns whether the node reports that it blocks an address that the API shows for several of its pods. This is a
 /// condition's reason because older releases overwrite that. An annotation would survive a rollback.
 pub(crate) fn reports_isolation(node: &Node) -> bool {
-    reports(node, ISOLATION_REASON)
+    has_reason(node, ISOLATION_REASON)
 }
 
 /// Returns the status patch, or `None` if the condition is up to date.
-fn patch(node: &Node, reason: &str, now: jiff::Timestamp) -> Option<Value> {
-    if reports(node, reason) {
+fn condition_patch(node: &Node, reason: &str, now: jiff::Timestamp) -> Option<Value> {
+    if has_reason(node, reason) {
         return None;
     }
     let transition = match condition(node) {
@@ -52,9 +52,9 @@ fn patch(node: &Node, reason: &str, now: jiff::Timestamp) -> Option<Value> {
 }
 
 /// Updates the condition if it differs.
-pub(crate) async fn report(nodes: &Api<Node>, node: &Node, isolates: bool) -> Result<(), kube::Error> {
+pub(crate) async fn update_condition(nodes: &Api<Node>, node: &Node, isolates: bool) -> Result<(), kube::Error> {
     let reason = if isolates { ISOLATION_REASON } else { REASON };
-    let Some(patch) = patch(node, reason, jiff::Timestamp::now()) else { return Ok(()) };
+    let Some(patch) = condition_patch(node, reason, jiff::Timestamp::now()) else { return Ok(()) };
     let name = node.metadata.name.as_deref().unwrap_or_default();
     nodes.patch_status(name, &PatchParams::default(), &Patch::Strategic(patch)).await.map(drop)
 }
@@ -67,7 +67,8 @@ mod tests {
     fn the_condition_is_written_once_and_keeps_its_transition() {
         let check = |conditions: Value, transition: Option<&str>| {
             let node = serde_json::from_value(json!({"metadata": {}, "status": {"conditions": conditions}}));
-            let patch = patch(&node.expect("a Node"), REASON, "2026-01-02T03:04:05Z".parse().expect("a time"));
+            let patch =
+                condition_patch(&node.expect("a Node"), REASON, "2026-01-02T03:04:05Z".parse().expect("a time"));
             let written = patch.map(|patch| patch["status"]["conditions"][0]["lastTransitionTime"].clone());
             assert_eq!(written, transition.map(Value::from));
         };

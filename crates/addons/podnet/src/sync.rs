@@ -11,7 +11,7 @@ use tokio::sync::Notify;
 
 use crate::bridge;
 use crate::chain;
-use crate::changes::Changes;
+use crate::changes::NetlinkChanges;
 use crate::cni;
 use crate::config::{Config, Mode};
 use crate::plan::Plan;
@@ -25,7 +25,7 @@ use crate::wireguard::{self, Tunnel};
 pub struct Network {
     config: Config,
     netlink: Netlink,
-    changes: Changes,
+    changes: NetlinkChanges,
     /// The pod CIDRs of the last plan.
     pod_cidrs: Vec<IpNet>,
     /// The pod MTU that the last sync detected.
@@ -50,7 +50,7 @@ impl Network {
             .await
             .map(|able| able.random_fully)
             .context("iptables is required but is missing or not working")?;
-        let (netlink, changes) = (Netlink::connect(lost)?, Changes::watch()?);
+        let (netlink, changes) = (Netlink::connect(lost)?, NetlinkChanges::watch()?);
         Ok(Self {
             config,
             netlink,
@@ -67,7 +67,7 @@ impl Network {
     }
 
     /// Makes new pods depend on the [gate](crate::gate), which the caller must open.
-    pub(crate) fn require_gate(&mut self) {
+    pub(crate) fn require_sandbox_gate(&mut self) {
         self.gate = Some(crate::gate::path(&self.config.cni_state_dir));
     }
 
@@ -79,7 +79,7 @@ impl Network {
         let routed = if self.config.mode == Mode::Wireguard {
             self.route_encrypted(plan).await
         } else {
-            self.route_plain(plan).await
+            self.route_unencrypted(plan).await
         };
         let freed = bridge::remove_stale_gateways(&self.netlink, &self.config.bridge_name, &self.pod_cidrs).await;
         let link_mtu = bridge::uplink_mtu(&self.netlink, &plan.addresses).await?;
@@ -92,7 +92,7 @@ impl Network {
         routed.and(freed)
     }
 
-    async fn route_plain(&mut self, plan: &Plan) -> anyhow::Result<()> {
+    async fn route_unencrypted(&mut self, plan: &Plan) -> anyhow::Result<()> {
         // Remove WireGuard first, because its interface has the address that the VXLAN interfaces need.
         if self.may_have_wireguard {
             wireguard::remove(&self.netlink).await?;
@@ -101,7 +101,7 @@ impl Network {
         let (handle, is_required) = (&self.netlink.handle, self.requires_tunnel_mark);
         let guard = |link| ports::filter_tunnel(handle, link, is_required).boxed();
         let (routes, tunnelled) = vxlan::sync(&self.netlink, plan, self.config.mode, &guard).await;
-        self.changes.follow_tunnels(&routes);
+        self.changes.track_tunnel_links(&routes);
         let routed = self.netlink.sync(&routes).await;
         tunnelled.and(routed)
     }
@@ -126,7 +126,7 @@ impl Network {
         let flushed = !self.rules_present().await;
         self.apply_settings()?;
         self.write_cni().await?;
-        Ok(self.changes.take() || flushed)
+        Ok(self.changes.take_changed() || flushed)
     }
 
     fn apply_settings(&self) -> anyhow::Result<()> {
@@ -135,7 +135,7 @@ impl Network {
 
     async fn write_cni(&self) -> anyhow::Result<()> {
         let text = cni::render(&self.config, &self.pod_cidrs, self.pod_mtu, self.gate.as_deref());
-        chain::write(&self.config.cni_conf_dir, &text).await
+        chain::write_conflist(&self.config.cni_conf_dir, &text).await
     }
 
     async fn sync_rules(&mut self, plan: &Plan) -> anyhow::Result<()> {
@@ -161,8 +161,8 @@ impl Network {
     pub async fn rules_present(&mut self) -> bool {
         let mut live = true;
         for (family, written) in self.written.iter_mut().enumerate().filter(|(_, written)| written.is_some()) {
-            match list_ours(iptables(family)).await {
-                Ok(save) if rules::are_present(&save) => {}
+            match list_own_chains(iptables(family)).await {
+                Ok(save) if rules::are_rules_present(&save) => {}
                 Ok(_) => {
                     tracing::warn!("pod network iptables rules were flushed by another process; restoring them");
                     live = false;
@@ -180,7 +180,7 @@ impl Network {
 
 /// Lists our chains and those that jump to them, in the format of `iptables-save`. That command would also read all of
 /// kube-proxy's rules.
-async fn list_ours(iptables: Iptables) -> Result<String, netfilter::Error> {
+async fn list_own_chains(iptables: Iptables) -> Result<String, netfilter::Error> {
     let mut text = String::new();
     for (table, chain, from, _) in rules::JUMPS {
         let (jumps, own) = (iptables.list(table, from).await?, iptables.list(table, chain).await?);

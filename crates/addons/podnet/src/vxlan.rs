@@ -27,7 +27,7 @@ use rtnetlink::{Handle, LinkUnspec, LinkVxlan, NeighbourMessageBuilder, RouteMes
 
 use crate::config::Mode;
 use crate::plan::Plan;
-use crate::routes::{Hop, Netlink, Routes};
+use crate::routes::{Netlink, NextHop, Routes};
 
 /// The device names for IPv4 and for IPv6.
 pub(crate) const DEVICES: [&str; 2] = ["cox-vxlan4", "cox-vxlan6"];
@@ -41,7 +41,7 @@ const ETHERNET_MTU: u32 = 1500;
 type AttachFilter<'a> = dyn Fn(u32) -> BoxFuture<'a, anyhow::Result<()>> + Sync + 'a;
 
 /// A node that is reached through the tunnel.
-struct Remote {
+struct RemoteNode {
     pods: IpNet,
     node: IpAddr,
     /// The index of the link by which it is reached.
@@ -49,7 +49,7 @@ struct Remote {
 }
 
 /// An entry of the neighbour table or of the forwarding table.
-type Entry = (Vec<u8>, IpAddr);
+type NeighborEntry = (Vec<u8>, IpAddr);
 
 /// Returns the largest pod MTU that fits through the tunnels of all IP families.
 pub(crate) fn pod_mtu(link_mtu: Option<u32>, pod_cidrs: &[IpNet]) -> u32 {
@@ -66,9 +66,9 @@ pub(crate) async fn sync(
 ) -> (Routes, anyhow::Result<()>) {
     let (mut routes, mut remotes) = (Routes::new(), [Vec::new(), Vec::new()]);
     for (&pods, &node) in &plan.routes {
-        match underlay(&netlink.handle, node, mode).await {
-            Some(link) => remotes[usize::from(node.is_ipv6())].push(Remote { pods, node, link }),
-            None => drop(routes.insert(pods, Hop::Direct(node))),
+        match underlay_link(&netlink.handle, node, mode).await {
+            Some(link) => remotes[usize::from(node.is_ipv6())].push(RemoteNode { pods, node, link }),
+            None => drop(routes.insert(pods, NextHop::Direct(node))),
         }
     }
     let mut result = Ok(());
@@ -76,7 +76,7 @@ pub(crate) async fn sync(
         let own = plan.pod_cidrs.iter().find(|cidr| usize::from(cidr.addr().is_ipv6()) == family);
         let synced = match own.filter(|_| !remotes.is_empty()) {
             Some(own) => {
-                let created = tunnel(netlink, family, *own, remotes, guard, &mut routes).await;
+                let created = sync_tunnel(netlink, family, *own, remotes, guard, &mut routes).await;
                 created.and(set_source(netlink, family, &plan.addresses).await)
             }
             None => netlink.delete_link(DEVICES[family]).await,
@@ -88,7 +88,7 @@ pub(crate) async fn sync(
 
 /// Returns the link that carries the tunnel to `node`, or `None` if the node gets a direct route. That includes an
 /// unreachable node, for which adding the route reports the error.
-async fn underlay(handle: &Handle, node: IpAddr, mode: Mode) -> Option<u32> {
+async fn underlay_link(handle: &Handle, node: IpAddr, mode: Mode) -> Option<u32> {
     let query = RouteMessageBuilder::<IpAddr>::new().destination_prefix(node, IpNet::from(node).prefix_len());
     let route = handle.route().lookup(query.build()).ok()?.execute().try_next().await.ok()??;
     let is_routed = route.attributes.iter().any(|a| matches!(a, RouteAttribute::Gateway(_) | RouteAttribute::Via(_)));
@@ -98,11 +98,11 @@ async fn underlay(handle: &Handle, node: IpAddr, mode: Mode) -> Option<u32> {
     route.attributes.iter().find_map(|a| if let RouteAttribute::Oif(index) = a { Some(*index) } else { None })
 }
 
-async fn tunnel(
+async fn sync_tunnel(
     netlink: &Netlink,
     family: usize,
     own: IpNet,
-    remotes: &[Remote],
+    remotes: &[RemoteNode],
     guard: &AttachFilter<'_>,
     routes: &mut Routes,
 ) -> anyhow::Result<()> {
@@ -114,17 +114,17 @@ async fn tunnel(
         .saturating_sub(OVERHEAD_BYTES[family]);
     let index = device(netlink, DEVICES[family], own, mtu, guard).await?;
     // From here on, a failure must not take away the routes that work.
-    routes.extend(remotes.iter().map(|remote| (remote.pods, Hop::Tunnel(index))));
+    routes.extend(remotes.iter().map(|remote| (remote.pods, NextHop::Tunnel(index))));
     // With this address, the node's own packets have a source whose replies return through the tunnel.
     let address = handle.address().replace_ip(index, own.network(), own.max_prefix_len());
     address.execute().await.context("failed to add the interface's IP address")?;
     let forwarding = remotes.iter().map(|remote| (hardware_address(remote.pods), remote.node));
-    entries(handle, index, AddressFamily::Bridge, forwarding.collect())
+    sync_neighbor_entries(handle, index, AddressFamily::Bridge, forwarding.collect())
         .await
         .context("failed to set forwarding database (FDB) entries")?;
     let neighbours = remotes.iter().map(|remote| (hardware_address(remote.pods), remote.pods.network()));
     let table = [AddressFamily::Inet, AddressFamily::Inet6][family];
-    entries(handle, index, table, neighbours.collect()).await.context("failed to set neighbor entries")
+    sync_neighbor_entries(handle, index, table, neighbours.collect()).await.context("failed to set neighbor entries")
 }
 
 /// Sends from the Node's address, because other nodes drop VXLAN from the host's other addresses. Behind NAT, where
@@ -135,7 +135,7 @@ async fn set_source(netlink: &Netlink, family: usize, addresses: &BTreeSet<IpAdd
     let any = [IpAddr::from(Ipv4Addr::UNSPECIFIED), IpAddr::from(Ipv6Addr::UNSPECIFIED)][family];
     let wanted = assigned.iter().filter_map(crate::addresses::address).find(usable).unwrap_or(any);
     let Some(link) = netlink.link(DEVICES[family]).await? else { return Ok(()) };
-    if source(&link).unwrap_or(any) == wanted {
+    if source_address(&link).unwrap_or(any) == wanted {
         return Ok(());
     }
     let change = LinkVxlan::new(DEVICES[family], VNI);
@@ -146,7 +146,7 @@ async fn set_source(netlink: &Netlink, family: usize, addresses: &BTreeSet<IpAdd
     netlink.handle.link().change(change.build()).execute().await.context("failed to set the source address")
 }
 
-fn source(link: &LinkMessage) -> Option<IpAddr> {
+fn source_address(link: &LinkMessage) -> Option<IpAddr> {
     let info =
         link.attributes.iter().find_map(|a| if let LinkAttribute::LinkInfo(info) = a { Some(info) } else { None });
     let settings =
@@ -181,15 +181,15 @@ async fn device(netlink: &Netlink, name: &str, own: IpNet, mtu: u32, guard: &Att
 }
 
 /// Makes the device's permanent entries in one table exactly `wanted`.
-async fn entries(
+async fn sync_neighbor_entries(
     handle: &Handle,
     index: u32,
     table: AddressFamily,
-    mut wanted: BTreeSet<Entry>,
+    mut wanted: BTreeSet<NeighborEntry>,
 ) -> Result<(), rtnetlink::Error> {
     let all: Vec<NeighbourMessage> = handle.neighbour().dump().match_family(table).execute().try_collect().await?;
     for message in all.into_iter().filter(|message| message.header.ifindex == index) {
-        if entry(&message).is_some_and(|present| !wanted.remove(&present)) {
+        if parse_neighbor_entry(&message).is_some_and(|present| !wanted.remove(&present)) {
             handle.neighbour().del(message).execute().await?;
         }
     }
@@ -201,7 +201,7 @@ async fn entries(
     Ok(())
 }
 
-fn entry(message: &NeighbourMessage) -> Option<Entry> {
+fn parse_neighbor_entry(message: &NeighbourMessage) -> Option<NeighborEntry> {
     if u16::from(message.header.state) & u16::from(NeighbourState::Permanent) == 0 {
         return None;
     }

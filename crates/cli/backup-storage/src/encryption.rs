@@ -18,7 +18,7 @@ pub fn recipients(keys: &[String]) -> anyhow::Result<Vec<Recipient>> {
 }
 
 /// Returns a new identity and its public key.
-pub(crate) fn generate() -> (String, String) {
+pub(crate) fn generate_identity() -> (String, String) {
     let identity = Identity::generate();
     (identity.to_string().expose_secret().to_owned(), identity.to_public().to_string())
 }

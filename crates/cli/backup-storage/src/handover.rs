@@ -25,11 +25,11 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(3);
 const IDLE_TIMEOUT: Duration = Duration::from_secs(300);
 const MAX_REPLY_BYTES: u64 = 512;
 /// The receiver's directory of unfinished files.
-const WORK: &str = ".incoming";
+const INCOMING_DIR: &str = ".incoming";
 
 /// The address and credentials of one transfer. They allow reading the backups, and making the sender delete them.
 #[derive(Clone, Deserialize, Serialize)]
-pub struct Ticket {
+pub struct TransferTicket {
     /// The name of the sending node.
     pub node: String,
     /// The total size of the files.
@@ -41,9 +41,9 @@ pub struct Ticket {
 }
 
 /// Files and directories that wait for a receiver.
-pub struct Offer<'a> {
+pub struct BackupOffer<'a> {
     /// The address and credentials that the receiver needs to fetch the files.
-    pub ticket: Ticket,
+    pub ticket: TransferTicket,
     listener: TcpListener,
     recipient: String,
     paths: &'a [PathBuf],
@@ -55,7 +55,7 @@ pub fn walk(path: &Path) -> Vec<PathBuf> {
     std::iter::once(path.to_owned()).chain(entries.flat_map(|entry| walk(&entry.path()))).collect()
 }
 
-fn token() -> anyhow::Result<String> {
+fn random_token() -> anyhow::Result<String> {
     let bytes = ring::rand::generate::<[u8; 32]>(&SystemRandom::new()).map_err(|_| anyhow!("no random numbers"))?;
     Ok(hex::encode(bytes.expose()))
 }
@@ -64,14 +64,14 @@ fn set_timeouts(stream: &TcpStream, timeout: Duration) -> io::Result<()> {
     stream.set_read_timeout(Some(timeout)).and(stream.set_write_timeout(Some(timeout)))
 }
 
-impl<'a> Offer<'a> {
+impl<'a> BackupOffer<'a> {
     /// Offers the `paths` of `node` at the address of `listener`.
     pub fn new(node: &str, listener: TcpListener, paths: &'a [PathBuf]) -> anyhow::Result<Self> {
         listener.set_nonblocking(true)?;
         let sizes = paths.iter().flat_map(|path| walk(path)).filter_map(|path| Some(path.metadata().ok()?.len()));
-        let (identity, recipient) = encryption::generate();
-        let (address, request, receipt) = (listener.local_addr()?, token()?, token()?);
-        let ticket = Ticket { node: node.to_owned(), bytes: sizes.sum(), address, identity, request, receipt };
+        let (identity, recipient) = encryption::generate_identity();
+        let (address, request, receipt) = (listener.local_addr()?, random_token()?, random_token()?);
+        let ticket = TransferTicket { node: node.to_owned(), bytes: sizes.sum(), address, identity, request, receipt };
         Ok(Self { ticket, listener, recipient, paths })
     }
 
@@ -110,19 +110,19 @@ impl<'a> Offer<'a> {
 }
 
 /// Fetches the offered files into `directory`, as the node `name`. No file there is replaced.
-pub fn receive(ticket: &Ticket, directory: &Path, name: &str) -> anyhow::Result<()> {
+pub fn receive(ticket: &TransferTicket, directory: &Path, name: &str) -> anyhow::Result<()> {
     let mut stream = TcpStream::connect_timeout(&ticket.address, REQUEST_TIMEOUT)
         .with_context(|| format!("cannot connect to {}", ticket.address))?;
     set_timeouts(&stream, IDLE_TIMEOUT)?;
     stream.write_all(ticket.request.as_bytes())?;
-    let work = directory.join(WORK);
+    let work = directory.join(INCOMING_DIR);
     files::remove(&work).and_then(|()| files::private_dir(&work))?;
-    let stored = unpack(ticket, &mut stream, &work).and_then(|()| publish(&work, directory, &ticket.node));
+    let stored = unpack(ticket, &mut stream, &work).and_then(|()| move_into_place(&work, directory, &ticket.node));
     stored.and(files::remove(&work))?;
     Ok(stream.write_all(format!("{}{name}", ticket.receipt).as_bytes())?)
 }
 
-fn unpack(ticket: &Ticket, stream: &mut TcpStream, work: &Path) -> anyhow::Result<()> {
+fn unpack(ticket: &TransferTicket, stream: &mut TcpStream, work: &Path) -> anyhow::Result<()> {
     encryption::decrypt_with(&ticket.identity, stream, |plain| {
         tar::Archive::new(&mut *plain).unpack(work)?;
         // Only the end of the stream proves that nothing was cut off.
@@ -131,7 +131,7 @@ fn unpack(ticket: &Ticket, stream: &mut TcpStream, work: &Path) -> anyhow::Resul
     walk(work).iter().filter(|path| !path.is_symlink()).try_for_each(|path| Ok(File::open(path)?.sync_all()?))
 }
 
-fn publish(work: &Path, directory: &Path, node: &str) -> anyhow::Result<()> {
+fn move_into_place(work: &Path, directory: &Path, node: &str) -> anyhow::Result<()> {
     for numbered in fs::read_dir(work)? {
         for entry in fs::read_dir(numbered?.path())? {
             let entry = entry?;
@@ -154,14 +154,14 @@ mod tests {
     use super::*;
 
     /// Offers two files of the same name and a directory, and returns what the sender concludes.
-    fn transfer(receiver: impl FnOnce(Ticket) + Send) -> anyhow::Result<String> {
+    fn transfer(receiver: impl FnOnce(TransferTicket) + Send) -> anyhow::Result<String> {
         let from = tempfile::tempdir()?;
         for name in ["a/x.tar", "b/x.tar", "b/.set/pki/ca.key"] {
             files::write(&from.path().join(name), name, files::PRIVATE)?;
             File::open(from.path().join(name))?.set_modified(UNIX_EPOCH + Duration::from_secs(1000))?;
         }
         let paths = ["a/x.tar", "b/x.tar", "b/.set"].map(|name| from.path().join(name));
-        let offer = Offer::new("old", TcpListener::bind("127.0.0.1:0")?, &paths)?;
+        let offer = BackupOffer::new("old", TcpListener::bind("127.0.0.1:0")?, &paths)?;
         let ticket = offer.ticket.clone();
         std::thread::scope(|scope| {
             scope.spawn(|| receiver(ticket));
@@ -174,7 +174,7 @@ mod tests {
         let to = tempfile::tempdir()?;
         files::write(&to.path().join("x.tar"), "own", files::PRIVATE)?;
         let receiver = transfer(|ticket| {
-            let guessed = Ticket { request: "0".repeat(64), ..ticket.clone() };
+            let guessed = TransferTicket { request: "0".repeat(64), ..ticket.clone() };
             assert!(receive(&guessed, to.path(), "other").is_err());
             receive(&ticket, to.path(), "new").expect("received");
         });
@@ -193,11 +193,11 @@ mod tests {
     fn a_transfer_counts_only_with_the_receipt() -> anyhow::Result<()> {
         let to = tempfile::tempdir()?;
         let undecryptable = transfer(|ticket| {
-            let ticket = Ticket { identity: encryption::generate().0, ..ticket };
+            let ticket = TransferTicket { identity: encryption::generate_identity().0, ..ticket };
             assert!(receive(&ticket, to.path(), "new").is_err() && files::is_empty(to.path()));
         });
         let unconfirmed = transfer(|ticket| {
-            receive(&Ticket { receipt: "0".repeat(64), ..ticket }, to.path(), "new").expect("received");
+            receive(&TransferTicket { receipt: "0".repeat(64), ..ticket }, to.path(), "new").expect("received");
         });
         assert!(undecryptable.is_err() && unconfirmed.is_err());
         Ok(())

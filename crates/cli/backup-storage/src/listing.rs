@@ -19,17 +19,18 @@ impl Page {
         let document = Document::parse(xml)?;
         let root = document.root_element();
         ensure!(root.tag_name().name() == "ListBucketResult", "the response is not a ListBucketResult");
-        let is_encoded = text(root, "EncodingType") == Some("url");
+        let is_encoded = child_text(root, "EncodingType") == Some("url");
         let key = |object| {
-            let key = text(object, "Key").context("an object has no key")?;
+            let key = child_text(object, "Key").context("an object has no key")?;
             // Fail instead of skipping the key, which would hide a backup.
-            decode(key, prefix, is_encoded).with_context(|| format!("the key {key:?} does not start with {prefix:?}"))
+            decode_key(key, prefix, is_encoded)
+                .with_context(|| format!("the key {key:?} does not start with {prefix:?}"))
         };
         let keys = children(root, "Contents").map(key).collect::<anyhow::Result<Vec<_>>>()?;
-        let next = match text(root, "NextContinuationToken") {
+        let next = match child_text(root, "NextContinuationToken") {
             Some(token) => Some(("continuation-token", token.to_owned())),
             // The server implements only version 1 of ListObjects.
-            None if text(root, "IsTruncated") == Some("true") => {
+            None if child_text(root, "IsTruncated") == Some("true") => {
                 Some(("marker", keys.last().context("a truncated page is empty")?.clone()))
             }
             None => None,
@@ -40,7 +41,7 @@ impl Page {
 
 /// AWS and MinIO encode a space as `+`. Others use `%20`, or do not encode keys, and `EncodingType` is not always
 /// accurate. The right decoding is the one that starts with the requested prefix.
-fn decode(key: &str, prefix: &str, is_encoded: bool) -> Option<String> {
+fn decode_key(key: &str, prefix: &str, is_encoded: bool) -> Option<String> {
     let unescape = |key: &str| percent_decode_str(key).decode_utf8_lossy().into_owned();
     let mut candidates = [unescape(&key.replace('+', " ")), unescape(key), key.to_owned()];
     if !is_encoded {
@@ -53,6 +54,6 @@ fn children<'a, 'xml>(parent: Node<'a, 'xml>, name: &'static str) -> impl Iterat
     parent.children().filter(move |child| child.tag_name().name() == name)
 }
 
-fn text<'a>(parent: Node<'a, '_>, name: &'static str) -> Option<&'a str> {
+fn child_text<'a>(parent: Node<'a, '_>, name: &'static str) -> Option<&'a str> {
     children(parent, name).next()?.text().filter(|text| !text.is_empty())
 }

@@ -73,11 +73,11 @@ impl Folder {
         let request = self.agent.put(action.sign(SIGNATURE_LIFETIME).as_str()).header("content-md5", &md5);
         // Without this header, a refusal would show as a connection reset during the upload.
         let request = request.header("expect", "100-continue");
-        match successful(request.send(File::open(file)?)) {
+        match check_response(request.send(File::open(file)?)) {
             Ok(_) => ensure!(self.has_same_content(name, file)?, "{name} in S3 differs from the uploaded file"),
             // An earlier attempt stored the file, and a retention policy forbids overwriting it.
             Err(error)
-                if rejection(&error).is_some_and(Rejection::is_policy)
+                if error_response_of(&error).is_some_and(ErrorResponse::is_denied_by_policy)
                     && self.has_same_content(name, file).unwrap_or(false) => {}
             Err(error) => return Err(error.context(format!("cannot upload {name} to S3"))),
         }
@@ -91,13 +91,13 @@ impl Folder {
     /// Starts a download.
     pub fn get(&self, name: &str) -> anyhow::Result<impl Read + use<>> {
         let url = self.bucket.get_object(Some(&self.credentials), &self.key(name)).sign(SIGNATURE_LIFETIME);
-        let response = successful(self.agent.get(url.as_str()).call());
+        let response = check_response(self.agent.get(url.as_str()).call());
         Ok(response.with_context(|| format!("cannot download {name} from S3"))?.into_body().into_reader())
     }
 
     pub(crate) fn delete(&self, name: &str) -> anyhow::Result<Response<Body>> {
         let url = self.bucket.delete_object(Some(&self.credentials), &self.key(name)).sign(SIGNATURE_LIFETIME);
-        successful(self.agent.delete(url.as_str()).call()).with_context(|| format!("cannot delete {name} from S3"))
+        check_response(self.agent.delete(url.as_str()).call()).with_context(|| format!("cannot delete {name} from S3"))
     }
 
     /// Deletes an expired file if the bucket allows it, and returns a log message that says what happened.
@@ -112,11 +112,11 @@ impl Folder {
                 ))
             }
             Ok(_) => Ok(format!("pruned {name} from bucket {bucket}")),
-            Err(error) => match rejection(&error) {
+            Err(error) => match error_response_of(&error) {
                 Some(rejection) if rejection.code == "NoSuchKey" => {
                     Ok(format!("{name} was already deleted from bucket {bucket}"))
                 }
-                Some(rejection) if rejection.is_policy() => Ok(format!(
+                Some(rejection) if rejection.is_denied_by_policy() => Ok(format!(
                     "kept {name}: bucket {bucket} refused to delete it ({rejection}); the next backup tries again"
                 )),
                 _ => Err(error),
@@ -137,7 +137,7 @@ impl Folder {
                 action.query_mut().insert(name, value);
             }
             let response = self.agent.get(action.sign(SIGNATURE_LIFETIME).as_str()).call();
-            let text = successful(response).context("cannot list the S3 bucket")?.body_mut().read_to_string()?;
+            let text = check_response(response).context("cannot list the S3 bucket")?.body_mut().read_to_string()?;
             let page = Page::parse(&text, &prefix).context("invalid S3 bucket listing")?;
             names.extend(page.keys.iter().filter_map(|key| key.strip_prefix(&self.prefix)).map(str::to_owned));
             next = page.next;
@@ -152,14 +152,14 @@ impl Folder {
 /// An error response. Only its code is kept: the rest can repeat the signature.
 #[derive(Debug, thiserror::Error)]
 #[error("{status} {code:.64}")]
-struct Rejection {
+struct ErrorResponse {
     status: http::StatusCode,
     code: String,
 }
 
-impl Rejection {
+impl ErrorResponse {
     /// Whether a lock, a retention policy or a missing permission forbids the change.
-    fn is_policy(&self) -> bool {
+    fn is_denied_by_policy(&self) -> bool {
         match (self.status.as_u16(), self.code.as_str()) {
             (_, "SignatureDoesNotMatch" | "InvalidAccessKeyId" | "RequestTimeTooSkewed" | "OperationAborted") => false,
             // For a locked object, Google answers 403, Cloudflare 409, IBM 451, and NetBackup 400.
@@ -169,17 +169,17 @@ impl Rejection {
     }
 }
 
-fn rejection(error: &anyhow::Error) -> Option<&Rejection> {
+fn error_response_of(error: &anyhow::Error) -> Option<&ErrorResponse> {
     error.downcast_ref()
 }
 
 /// Turns a response with an error status into an [`ErrorResponse`].
-fn successful(response: Result<Response<Body>, ureq::Error>) -> anyhow::Result<Response<Body>> {
+fn check_response(response: Result<Response<Body>, ureq::Error>) -> anyhow::Result<Response<Body>> {
     let mut response = response?;
     if response.status().is_success() {
         return Ok(response);
     }
     let text = response.body_mut().read_to_string().unwrap_or_default();
     let code = text.split_once("<Code>").and_then(|(_, rest)| rest.split('<').next());
-    bail!(Rejection { status: response.status(), code: code.unwrap_or_default().to_owned() })
+    bail!(ErrorResponse { status: response.status(), code: code.unwrap_or_default().to_owned() })
 }

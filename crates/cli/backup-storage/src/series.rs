@@ -4,15 +4,15 @@ use jiff::Timestamp;
 use jiff::civil::DateTime;
 use jiff::tz::Offset;
 
-const TIME: &str = "%Y%m%dT%H%M%SZ";
+const TIME_FORMAT: &str = "%Y%m%dT%H%M%SZ";
 
 /// Backups that replace each other, named `PREFIX-TIME.EXTENSION`.
-pub struct Series {
+pub struct BackupSeries {
     prefix: String,
     extension: &'static str,
 }
 
-impl Series {
+impl BackupSeries {
     /// A series of tar files.
     pub fn new(prefix: &str) -> Self {
         Self { prefix: prefix.to_owned(), extension: "tar" }
@@ -37,18 +37,18 @@ impl Series {
 
     /// Returns the name of a backup that is taken at `time`.
     pub fn name(&self, time: Timestamp) -> String {
-        format!("{}-{}.{}", self.prefix, time.strftime(TIME), self.extension)
+        format!("{}-{}.{}", self.prefix, time.strftime(TIME_FORMAT), self.extension)
     }
 
     /// Returns when a backup was taken, if `name` is exactly a name of this series.
     pub fn time(&self, name: &str) -> Option<Timestamp> {
         let (text, _) = name.strip_prefix(&self.prefix)?.strip_prefix('-')?.split_once('.')?;
-        let time = Offset::UTC.to_timestamp(DateTime::strptime(TIME, text).ok()?).ok()?;
+        let time = Offset::UTC.to_timestamp(DateTime::strptime(TIME_FORMAT, text).ok()?).ok()?;
         (self.name(time) == name).then_some(time)
     }
 
     /// Returns the names to delete so that `retention` remain. `verified` stays even if the clock was set back.
-    pub fn expired(&self, mut names: Vec<String>, verified: &str, retention: usize) -> Vec<String> {
+    pub fn names_to_prune(&self, mut names: Vec<String>, verified: &str, retention: usize) -> Vec<String> {
         names.retain(|name| name != verified && self.time(name).is_some());
         names.sort();
         names.truncate(names.len().saturating_sub(retention.saturating_sub(1)));
@@ -64,7 +64,7 @@ mod tests {
 
     #[test]
     fn only_the_oldest_of_the_same_series_expire() {
-        let (series, mut rng) = (Series::scheduled("a.b", "1"), StdRng::seed_from_u64(1));
+        let (series, mut rng) = (BackupSeries::scheduled("a.b", "1"), StdRng::seed_from_u64(1));
         for retention in (1..10).cycle().take(100) {
             let times = [(); 7].map(|()| Timestamp::from_second(rng.random_range(0..1_i64 << 33)).expect("in range"));
             let own = times.map(|time| series.name(time));
@@ -74,11 +74,13 @@ mod tests {
                 let mut edited = name.clone();
                 edited.insert(rng.random_range(0..=name.len()), rng.random_range(' '..='ÿ'));
                 names.extend([edited, format!("{name}.keep")]);
-                names.extend([("a.b", "2"), ("a", "1")].map(|(node, epoch)| Series::scheduled(node, epoch).name(time)));
+                names.extend(
+                    [("a.b", "2"), ("a", "1")].map(|(node, epoch)| BackupSeries::scheduled(node, epoch).name(time)),
+                );
             }
             let mut others = own[1..].to_vec();
             others.sort();
-            assert_eq!(series.expired(names, &own[0], retention), others[..7_usize.saturating_sub(retention)]);
+            assert_eq!(series.names_to_prune(names, &own[0], retention), others[..7_usize.saturating_sub(retention)]);
         }
     }
 }

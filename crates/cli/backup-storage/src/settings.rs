@@ -11,7 +11,7 @@ use serde::Deserialize;
 
 /// The default location of the settings.
 pub const PATH: &str = "/etc/kubernetes/backup.yaml";
-const RETENTION: usize = 5;
+const DEFAULT_RETENTION: usize = 5;
 /// An older last backup is reported. This allows two 12-hour periods, plus an hour for the backup itself.
 const MAX_AGE: Duration = Duration::from_secs(25 * 3600);
 
@@ -78,7 +78,7 @@ impl Settings {
 
     /// Returns how many local backups to keep.
     pub fn retention(&self) -> usize {
-        self.retention.map_or(RETENTION, NonZeroUsize::get)
+        self.retention.map_or(DEFAULT_RETENTION, NonZeroUsize::get)
     }
 
     /// Returns the age above which `kubeadm doctor` reports the last backup.

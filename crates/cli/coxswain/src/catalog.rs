@@ -98,18 +98,18 @@ impl Catalog {
             return self.0.join(target);
         }
         // Clusters of format version 1 have no catalog entry, so search the reservations too.
-        let unlisted = self.reserved().into_iter().find(|dir| name_for(dir) == name);
+        let unlisted = self.reserved_directories().into_iter().find(|dir| name_for(dir) == name);
         unlisted.unwrap_or_else(|| if name == DEFAULT_NAME && self.is_roots() { DEFAULT_DIR.into() } else { entry })
     }
 
-    fn reserved(&self) -> Vec<PathBuf> {
+    fn reserved_directories(&self) -> Vec<PathBuf> {
         if self.is_roots() { Reservations::default().directories() } else { Vec::new() }
     }
 
     /// Fails if a cluster in another directory has the name.
     pub(crate) fn check_unused(&self, name: &str, dir: &Path) -> anyhow::Result<()> {
         let other = resolve(&self.directory(name));
-        let is_taken = other != dir && other.join(crate::cluster::RECORD).exists();
+        let is_taken = other != dir && other.join(crate::cluster::RECORD_FILE).exists();
         ensure!(!is_taken, "a cluster named {name} already exists in {}; choose another --name", other.display());
         Ok(())
     }
@@ -137,7 +137,7 @@ impl Catalog {
     /// All clusters, sorted by name. Prints a warning for each record that cannot be read.
     pub fn clusters(&self) -> Vec<Cluster> {
         let entries = fs::read_dir(&self.0).into_iter().flatten().flatten().map(|entry| resolve(&entry.path()));
-        let dirs: BTreeSet<PathBuf> = entries.chain(self.reserved()).filter(|dir| dir.is_dir()).collect();
+        let dirs: BTreeSet<PathBuf> = entries.chain(self.reserved_directories()).filter(|dir| dir.is_dir()).collect();
         let load = |dir: &PathBuf| Cluster::load(dir).inspect_err(|error| eprintln!("warning: {error:#}")).ok()?;
         let mut all: Vec<Cluster> = dirs.iter().filter_map(load).collect();
         all.sort_by(|a, b| a.name.cmp(&b.name));

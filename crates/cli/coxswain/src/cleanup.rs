@@ -15,9 +15,9 @@ use crate::cluster::{Cluster, Node};
 use crate::{node_cgroup, process};
 
 /// The time between SIGTERM and SIGKILL for processes that remain after the pods were stopped, or that are wiped.
-const GRACE: Duration = Duration::from_millis(500);
-const DEADLINE: Duration = Duration::from_secs(10);
-const POLL: Duration = Duration::from_millis(10);
+const SIGTERM_GRACE: Duration = Duration::from_millis(500);
+const CLEANUP_TIMEOUT: Duration = Duration::from_secs(10);
+const POLL_INTERVAL: Duration = Duration::from_millis(10);
 const DAEMONS: [&str; 9] = [
     "containerd",
     "kube-apiserver",
@@ -33,7 +33,7 @@ const SHIM_SOCKETS: &str = "/run/containerd/s/";
 
 /// Kills every process of the nodes' pods.
 pub(crate) fn kill_containers(nodes: &[Node]) -> anyhow::Result<()> {
-    terminate(nodes, GRACE).map(drop)
+    terminate(nodes, SIGTERM_GRACE).map(drop)
 }
 
 /// Whether any container or sandbox of the node is running.
@@ -61,14 +61,14 @@ fn terminate_all(grace: Duration, find: impl Fn() -> BTreeSet<i32>) -> anyhow::R
     }
     let (started, mut killed) = (Instant::now(), false);
     while !find().is_empty() {
-        if started.elapsed() > grace + DEADLINE {
+        if started.elapsed() > grace + CLEANUP_TIMEOUT {
             bail!("processes {:?} did not exit after SIGKILL; check for a hung mount", find());
         }
         if started.elapsed() > grace {
             find().into_iter().for_each(|pid| process::signal(pid, Signal::SIGKILL));
             killed = true;
         }
-        std::thread::sleep(POLL);
+        std::thread::sleep(POLL_INTERVAL);
     }
     Ok(killed)
 }
@@ -105,8 +105,8 @@ pub(crate) fn kill_shims(cluster: &Cluster, nodes: &[Node]) {
         process::signal(pid, Signal::SIGKILL);
     }
     let started = Instant::now();
-    while !find().is_empty() && started.elapsed() < DEADLINE {
-        std::thread::sleep(POLL);
+    while !find().is_empty() && started.elapsed() < CLEANUP_TIMEOUT {
+        std::thread::sleep(POLL_INTERVAL);
     }
     for socket in sockets {
         let _ = fs::remove_file(socket);
@@ -190,7 +190,7 @@ fn remove_cgroup(cgroup: &Path) -> anyhow::Result<()> {
             Ok(()) => return Ok(()),
             Err(error) if error.kind() == std::io::ErrorKind::NotFound => return Ok(()),
             // A process that has just exited stays in its cgroup for a moment.
-            Err(_) if started.elapsed() < DEADLINE => std::thread::sleep(POLL),
+            Err(_) if started.elapsed() < CLEANUP_TIMEOUT => std::thread::sleep(POLL_INTERVAL),
             Err(error) => return Err(error).with_context(|| format!("cannot remove {}", cgroup.display())),
         }
     }
@@ -205,7 +205,7 @@ fn session_cgroups(cluster: &Cluster) -> Vec<PathBuf> {
 }
 
 /// Moves a daemon out of the caller's systemd session or service, so that it is not killed when that ends.
-pub(crate) fn leave_session(cluster: &Cluster, pid: i32) {
+pub(crate) fn detach_from_session(cluster: &Cluster, pid: i32) {
     for cgroup in session_cgroups(cluster) {
         // If this fails, the daemon works but stays tied to the session.
         let _ = fs::create_dir_all(&cgroup).and_then(|()| fs::write(cgroup.join("cgroup.procs"), pid.to_string()));

@@ -21,11 +21,11 @@ use crate::{
 };
 
 /// The exit code of `status` for a cluster that is not fully running. `systemctl status` uses the same.
-const NOT_RUNNING: u8 = 3;
+const EXIT_NOT_RUNNING: u8 = 3;
 /// The exit code of `why` when it finds a cause.
-const CAUSE_FOUND: u8 = 3;
+const EXIT_CAUSE_FOUND: u8 = 3;
 /// The exit code of `why` when it finds no cause and cannot confirm that the object is healthy.
-const INCONCLUSIVE: u8 = 4;
+const EXIT_INCONCLUSIVE: u8 = 4;
 const WHY_EXIT_CODES: &str = "Exit codes: 0 healthy, 1 error, 2 invalid usage, 3 cause found, 4 inconclusive.";
 /// Under this file name, the program is the kubectl plugin, which runs only `why`.
 const PLUGIN: &str = "kubectl-why";
@@ -234,14 +234,14 @@ impl Cli {
         }
         Self::try_parse().unwrap_or_else(|error| match error.kind() {
             clap::error::ErrorKind::InvalidSubcommand => {
-                Self::visible().try_get_matches().err().unwrap_or(error).exit()
+                Self::without_hidden_commands().try_get_matches().err().unwrap_or(error).exit()
             }
             _ => error.exit(),
         })
     }
 
     /// The command line without hidden commands, which clap would suggest and complete.
-    fn visible() -> clap::Command {
+    fn without_hidden_commands() -> clap::Command {
         let all = Self::command();
         let command = clap::Command::new("coxswain").version(daemon::build_info::version()).subcommand_required(true);
         command.args(all.get_arguments()).subcommands(all.get_subcommands().filter(|command| !command.is_hide_set()))
@@ -254,12 +254,12 @@ impl Cli {
         match command {
             Command::Up(args) => {
                 let cluster = up::run(&selector, &args, None)?;
-                output.print(&json!(Status::of(&cluster)), &next_steps(&cluster))?;
+                output.print(&json!(Status::of(&cluster)), &next_steps_hint(&cluster))?;
             }
             Command::Down { wipe, grace } => {
                 let dir = selector.directory()?;
                 let (config, warnings) = match Cluster::load(&dir)? {
-                    Some(cluster) => (kubeconfig::of(&cluster).ok(), down::run(&dir, wipe, grace)?),
+                    Some(cluster) => (kubeconfig::admin_kubeconfig(&cluster).ok(), down::run(&dir, wipe, grace)?),
                     None => {
                         eprintln!("{}", selector.not_found(&dir));
                         (None, None)
@@ -284,7 +284,7 @@ impl Cli {
             Command::Status => {
                 let status = Status::of(&selector.load()?);
                 output.print(&json!(status), &status.details())?;
-                return Ok(if status.state == State::Running { ExitCode::SUCCESS } else { NOT_RUNNING.into() });
+                return Ok(if status.state == State::Running { ExitCode::SUCCESS } else { EXIT_NOT_RUNNING.into() });
             }
             Command::Logs { export: Some(dir), .. } => {
                 let warnings = log_export::run(&selector.load()?, &dir)?;
@@ -329,7 +329,7 @@ impl Cli {
                 output.print(&json!({"images": names}), &text)?;
             }
             Command::Volumes(command) => {
-                let (json, text) = command.run(&crate::volumes::of(selector.load()?)?)?;
+                let (json, text) = command.run(&crate::volumes::volume_host(selector.load()?)?)?;
                 output.print(&json, &text)?;
             }
             Command::Why(why) => {
@@ -337,8 +337,8 @@ impl Cli {
                 output.print(&json!(report), &report.to_string())?;
                 return Ok(match report.verdict {
                     Verdict::Healthy => ExitCode::SUCCESS,
-                    Verdict::Problem => CAUSE_FOUND.into(),
-                    Verdict::Unknown => INCONCLUSIVE.into(),
+                    Verdict::Problem => EXIT_CAUSE_FOUND.into(),
+                    Verdict::Unknown => EXIT_INCONCLUSIVE.into(),
                 });
             }
             Command::History(command) => {
@@ -352,7 +352,7 @@ impl Cli {
             Command::Version => print_version(output)?,
             Command::Completion { shell } => {
                 let mut script = Vec::new();
-                clap_complete::generate(shell, &mut Self::visible(), "coxswain", &mut script);
+                clap_complete::generate(shell, &mut Self::without_hidden_commands(), "coxswain", &mut script);
                 write_stdout(&script)?;
             }
             Command::InternalSupervise => supervisor::run(&selector.load()?),
@@ -426,16 +426,16 @@ fn write_stdout(bytes: &[u8]) -> anyhow::Result<()> {
     }
 }
 
-fn next_steps(cluster: &Cluster) -> String {
+fn next_steps_hint(cluster: &Cluster) -> String {
     let connect = match host::sudo_user() {
-        Some(_) => format!("sudo {} --merge", cluster.command("kubeconfig")),
+        Some(_) => format!("sudo {} --merge", cluster.command_hint("kubeconfig")),
         None => format!("export KUBECONFIG={}", host::shell_quote(&cluster.kubeconfig().to_string_lossy())),
     };
     let resource = if cluster.has_nodes() { "nodes" } else { "namespaces" };
     let ingress = match cluster.settings.ports.iter().find(|port| port.node_port == 80) {
         _ if !cluster.has_ingress() => String::new(),
         Some(port) => format!("Once its pod is Ready, Traefik serves Ingresses at http://{}\n", port.host),
-        None => format!("To reach Ingresses on localhost, run:\n  {}\n", cluster.command("port add 8080:80")),
+        None => format!("To reach Ingresses on localhost, run:\n  {}\n", cluster.command_hint("port add 8080:80")),
     };
     format!("To use the cluster, run:\n  {connect}\n  kubectl get {resource}\n{ingress}")
 }

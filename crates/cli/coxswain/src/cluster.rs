@@ -19,7 +19,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::config::{BuiltIn, Config, Proxy};
 use crate::ports::Ports;
-use crate::switches::Switches;
+use crate::switches::AddonSwitches;
 pub use crate::topology::{MAX_NODES, SERVICE_CIDR, Store};
 use crate::{host, names};
 
@@ -27,10 +27,10 @@ pub(crate) const SERVICE_ADDRESS: Ipv4Addr = Ipv4Addr::new(10, 96, 0, 1);
 pub(crate) const DNS_SERVICE_ADDRESS: Ipv4Addr = Ipv4Addr::new(10, 96, 0, 10);
 pub(crate) const DOMAIN: &str = "cluster.local";
 /// The address inside each node at which `hack/up` serves the test images.
-pub const REGISTRY: &str = "127.0.0.1:5000";
+pub const TEST_REGISTRY: &str = "127.0.0.1:5000";
 /// The number of clusters with nodes that one host can have.
 pub(crate) const MAX_CLUSTERS: u8 = 64;
-pub(crate) const RECORD: &str = "cluster.json";
+pub(crate) const RECORD_FILE: &str = "cluster.json";
 /// The format of the cluster directory. In version 1, nodes shared the host's filesystem.
 pub(crate) const FORMAT_VERSION: u32 = 2;
 /// How long a command waits for another command, or the supervisor, to release the cluster.
@@ -106,12 +106,12 @@ impl Node {
     }
 
     /// The name of one of the node's units, such as `node-1.kubelet`.
-    pub fn unit(&self, component: &str) -> String {
+    pub fn unit_name(&self, component: &str) -> String {
         format!("{}.{component}", self.name)
     }
 
     /// The path at which the host reaches the node's containerd.
-    pub fn socket(&self) -> PathBuf {
+    pub fn containerd_socket(&self) -> PathBuf {
         self.dir.join("containerd/containerd.sock")
     }
 }
@@ -119,7 +119,7 @@ impl Node {
 impl Cluster {
     /// Reads the record in a directory, if there is one. Fails if it is corrupt, too new, or another user's.
     pub fn load(dir: &Path) -> anyhow::Result<Option<Self>> {
-        let (path, shown) = (dir.join(RECORD), dir.display());
+        let (path, shown) = (dir.join(RECORD_FILE), dir.display());
         let text = match fs::read_to_string(&path) {
             Err(error) if error.kind() == ErrorKind::NotFound => return Ok(None),
             Err(error) if error.kind() == ErrorKind::PermissionDenied => {
@@ -133,7 +133,7 @@ impl Cluster {
         ensure!(is_trusted, "the cluster in {shown} belongs to user ID {owner}; run the command as that user");
         let corrupt = || format!("{} is not a valid cluster record; restore it, or use another --dir", path.display());
         let record: serde_json::Value = serde_json::from_str(&text).with_context(corrupt)?;
-        let is_known = record["version"].as_u64().is_none_or(format::is_known);
+        let is_known = record["version"].as_u64().is_none_or(format::is_known_format);
         ensure!(is_known, "the cluster in {shown} was written by a newer release; upgrade Coxswain");
         let mut cluster: Self = serde_json::from_value(record).with_context(corrupt)?;
         ensure!(cluster.index < MAX_CLUSTERS && cluster.nodes <= MAX_NODES, corrupt());
@@ -150,7 +150,7 @@ impl Cluster {
     /// Writes the record atomically. Only its owner can read it, because it may contain registry credentials.
     pub fn save(&self) -> anyhow::Result<()> {
         let text = serde_json::to_string_pretty(self).context("failed to encode the cluster record")?;
-        host_setup::files::write(&self.dir.join(RECORD), &text, host_setup::files::PRIVATE)
+        host_setup::files::write(&self.dir.join(RECORD_FILE), &text, host_setup::files::PRIVATE)
     }
 
     /// Locks the cluster in a directory until the returned file is dropped. Waits briefly if it is locked.
@@ -190,25 +190,25 @@ impl Cluster {
     /// Whether a built-in is enabled. A cluster that an earlier release ran without kube-podnet has no load balancer.
     pub fn has(&self, built_in: BuiltIn) -> bool {
         match built_in {
-            BuiltIn::Proxy => !Switches::load(&self.dir).no_proxy,
+            BuiltIn::Proxy => !AddonSwitches::load(&self.dir).no_proxy,
             _ if self.settings.disable.contains(&built_in) => false,
-            BuiltIn::LoadBalancer => self.has(BuiltIn::Podnet) || Switches::load(&self.dir).load_balancer,
+            BuiltIn::LoadBalancer => self.has(BuiltIn::Podnet) || AddonSwitches::load(&self.dir).load_balancer,
             _ => true,
         }
     }
 
     /// Whether Traefik serves Ingresses and the Gateway API.
     pub(crate) fn has_ingress(&self) -> bool {
-        Switches::load(&self.dir).ingress
+        AddonSwitches::load(&self.dir).ingress
     }
 
     /// Whether cluster DNS runs as pods.
     pub(crate) fn has_dns_pods(&self) -> bool {
-        self.has(BuiltIn::Dns) && Switches::load(&self.dir).dns_pods
+        self.has(BuiltIn::Dns) && AddonSwitches::load(&self.dir).dns_pods
     }
 
     /// A `coxswain` command line for this cluster, for use in messages.
-    pub fn command(&self, verb: &str) -> String {
+    pub fn command_hint(&self, verb: &str) -> String {
         match self.name.as_str() {
             names::DEFAULT_NAME => format!("coxswain {verb}"),
             name if name != names::name_for(&self.dir) => format!("coxswain {verb} --name {name}"),
@@ -251,19 +251,19 @@ impl Cluster {
     }
 
     pub(crate) fn node_cidrs(&self) -> String {
-        self.per_family(self.subnet(), ipv6::Prefix::nodes)
+        self.per_family(self.subnet(), ipv6::Prefix::node_subnet)
     }
 
     pub(crate) fn pod_cidrs(&self) -> String {
-        self.per_family(self.pod_cidr(), ipv6::Prefix::pods)
+        self.per_family(self.pod_cidr(), ipv6::Prefix::pod_subnet)
     }
 
     pub(crate) fn service_cidrs(&self) -> String {
-        self.per_family(SERVICE_CIDR, ipv6::Prefix::services)
+        self.per_family(SERVICE_CIDR, ipv6::Prefix::service_subnet)
     }
 
     /// The comma-separated address ranges for Services of type LoadBalancer.
-    pub(crate) fn balancer_addresses(&self) -> String {
+    pub(crate) fn load_balancer_ranges(&self) -> String {
         let (first, last) = (self.subnet_address(200), self.subnet_address(250));
         self.per_family(format!("{first}-{last}"), |prefix| {
             format!("{}-{}", prefix.address(first), prefix.address(last))
@@ -279,7 +279,7 @@ impl Cluster {
         self.free_ports.clone().unwrap_or_else(|| Ports::standard(self.store.members()))
     }
 
-    pub fn server(&self) -> String {
+    pub fn api_server_url(&self) -> String {
         format!("https://{}:{}", self.address(), self.ports().apiserver)
     }
 
@@ -358,7 +358,7 @@ impl Cluster {
         let kind = daemon_flags::Kind::Local { has_nodes: self.has_nodes() };
         let (pods, services) = (self.pod_cidrs(), self.service_cidrs());
         daemon_flags::Cluster::new(kind, self.cert_dirs(), self.address().into(), DOMAIN, &pods, &services)
-            .with_address_pool(self.has(BuiltIn::LoadBalancer).then(|| self.balancer_addresses()))
+            .with_address_pool(self.has(BuiltIn::LoadBalancer).then(|| self.load_balancer_ranges()))
     }
 
     /// The names and addresses that the cluster's certificates must cover.
@@ -366,7 +366,7 @@ impl Cluster {
         let nodes = self.nodes().into_iter();
         pki::layout::Cluster {
             name: "kubernetes".to_owned(),
-            server: self.server(),
+            server: self.api_server_url(),
             advertise_address: self.address().into(),
             service_address: SERVICE_ADDRESS.into(),
             domain: DOMAIN.to_owned(),
@@ -403,13 +403,16 @@ mod tests {
     #[test]
     fn a_version_1_record_keeps_its_addresses_and_a_newer_one_is_refused() -> anyhow::Result<()> {
         let dir = tempfile::tempdir()?;
-        fs::write(dir.path().join(RECORD), r#"{"index": 2, "nodes": 3, "store": {"members": 3}, "ip_forward": "0"}"#)?;
+        fs::write(
+            dir.path().join(RECORD_FILE),
+            r#"{"index": 2, "nodes": 3, "store": {"members": 3}, "ip_forward": "0"}"#,
+        )?;
         let cluster = Cluster::load(dir.path())?.context("a record")?;
         assert!(cluster.is_legacy());
-        assert_eq!(cluster.server(), "https://172.30.2.1:6443");
+        assert_eq!(cluster.api_server_url(), "https://172.30.2.1:6443");
         assert_eq!(cluster.pod_cidr().to_string(), "10.242.0.0/16");
         assert_eq!((cluster.nodes().len(), cluster.ports().store[2]), (3, [2399, 2400, 2401]));
-        fs::write(dir.path().join(RECORD), r#"{"version": 3}"#)?;
+        fs::write(dir.path().join(RECORD_FILE), r#"{"version": 3}"#)?;
         assert!(Cluster::load(dir.path()).is_err_and(|error| error.to_string().contains("newer release")));
         Ok(())
     }

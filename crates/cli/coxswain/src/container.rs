@@ -23,7 +23,7 @@ use crate::{down, host, interrupt, network, node_cgroup, up};
 /// The default node subnet. Docker and Podman create no network here, whereas Docker's pools include 172.30.0.0/16.
 const NODE_SUBNET: Ipv4Net = Ipv4Net::new_assert(Ipv4Addr::new(198, 19, 0, 0), 24);
 /// The interval at which the main process checks for signals and reaps orphans.
-const INTERVAL: Duration = Duration::from_millis(250);
+const REAP_INTERVAL: Duration = Duration::from_millis(250);
 /// The kernel gives the host's PID namespace this fixed inode number.
 const HOST_PID_NAMESPACE: &str = "pid:[4026531836]";
 
@@ -34,12 +34,12 @@ pub fn run(selector: &Selector, mut args: UpArgs, grace: down::Grace) -> anyhow:
     let name = selector.name.clone().or_else(|| selector.dir.is_none().then(|| DEFAULT_NAME.to_owned()));
     let selector = &Selector { name, dir: selector.dir.clone() };
     // PID 1 does not receive signals that it has no handler for.
-    let (cluster, _lock, served) = interrupt::catching(|| {
+    let (cluster, _lock, served) = interrupt::with_signal_handlers(|| {
         let existing = Cluster::load(&selector.directory()?)?;
         let lock = existing.as_ref().map(lock_directory).transpose()?;
-        let config = args.resolve(existing.as_ref().map(|cluster| cluster.settings.clone()))?;
+        let config = args.resolve_config(existing.as_ref().map(|cluster| cluster.settings.clone()))?;
         match &existing {
-            Some(existing) => keep_later_changes(&mut args, &config, existing),
+            Some(existing) => adjust_args_for_restart(&mut args, &config, existing),
             None => args.node_subnet = config.node_subnet.or(Some(NODE_SUBNET)),
         }
         if config.control_plane_only != Some(true) && existing.as_ref().is_none_or(Cluster::has_nodes) {
@@ -49,7 +49,7 @@ pub fn run(selector: &Selector, mut args: UpArgs, grace: down::Grace) -> anyhow:
         let cluster = up::run(selector, &args, None)?;
         let lock = lock.map_or_else(|| lock_directory(&cluster), Ok)?;
         let served = publish::start(&cluster, listeners).map(|()| {
-            eprintln!("To get its kubeconfig, run:\n  docker exec CONTAINER {}", cluster.command("kubeconfig"));
+            eprintln!("To get its kubeconfig, run:\n  docker exec CONTAINER {}", cluster.command_hint("kubeconfig"));
             reap_until_interrupted();
         });
         anyhow::Ok((cluster, lock, served))
@@ -75,7 +75,7 @@ fn lock_directory(cluster: &Cluster) -> anyhow::Result<File> {
 }
 
 /// A container restarts with its original arguments, which `up` would refuse after `node add` or `upgrade`.
-fn keep_later_changes(args: &mut UpArgs, config: &Config, existing: &Cluster) {
+fn adjust_args_for_restart(args: &mut UpArgs, config: &Config, existing: &Cluster) {
     args.kubernetes_version = Some(existing.kubernetes_version());
     args.nodes = config.nodes.map(|wanted| wanted.max(existing.nodes().len().try_into().unwrap_or(wanted)));
     args.hollow_nodes = config.hollow_nodes.map(|wanted| wanted.max(existing.hollow_nodes));
@@ -95,8 +95,8 @@ fn prepare_for_nodes() -> anyhow::Result<()> {
 }
 
 fn reap_until_interrupted() {
-    while interrupt::check().is_ok() {
+    while interrupt::fail_if_interrupted().is_ok() {
         while waitpid(None, Some(WaitPidFlag::WNOHANG)).is_ok_and(|status| status.pid().is_some()) {}
-        std::thread::sleep(INTERVAL);
+        std::thread::sleep(REAP_INTERVAL);
     }
 }

@@ -12,22 +12,22 @@ use crate::config::Port;
 use crate::{host, network};
 
 /// Holds the directory of the container's cluster, for commands that `docker exec` runs.
-const MARKER: &str = "/run/coxswain-container";
+const CLUSTER_MARKER_FILE: &str = "/run/coxswain-container";
 /// The ports of an Ingress controller, and the default NodePort range.
 const NODE_PORTS: [&str; 3] = ["80", "443", "30000:32767"];
 
 /// Marks the cluster as the container's, and adds its rules.
 pub fn start(cluster: &Cluster) -> anyhow::Result<()> {
     if cluster.has_nodes() {
-        std::fs::write(MARKER, cluster.dir.as_os_str().as_bytes())
-            .with_context(|| format!("failed to write {MARKER}"))?;
+        std::fs::write(CLUSTER_MARKER_FILE, cluster.dir.as_os_str().as_bytes())
+            .with_context(|| format!("failed to write {CLUSTER_MARKER_FILE}"))?;
     }
     update(&[], cluster)
 }
 
 /// Replaces the rules for the ports `before` with the current ones. Does nothing unless the cluster is the container's.
 pub fn update(before: &[Port], cluster: &Cluster) -> anyhow::Result<()> {
-    let is_marked = std::fs::read(MARKER).is_ok_and(|dir| dir == cluster.dir.as_os_str().as_bytes());
+    let is_marked = std::fs::read(CLUSTER_MARKER_FILE).is_ok_and(|dir| dir == cluster.dir.as_os_str().as_bytes());
     let Some(node) = cluster.nodes().into_iter().next().filter(|_| is_marked) else { return Ok(()) };
     for port in cluster.settings.ports.iter().filter(|port| port.host.ip().is_loopback() && !before.contains(port)) {
         eprintln!("warning: {} is not reachable from outside the container; use the address 0.0.0.0", port.host);

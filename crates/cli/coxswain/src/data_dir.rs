@@ -6,12 +6,12 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, bail, ensure};
 
-use crate::cluster::{Cluster, MAX_NODES, RECORD};
+use crate::cluster::{Cluster, MAX_NODES, RECORD_FILE};
 
 /// containerd's limit on the length of a socket path.
 const MAX_SOCKET_PATH: usize = 104;
 /// Characters that overlay mount options, KUBECONFIG or containerd's configuration cannot represent in a path.
-const SPECIAL: [char; 6] = [':', ',', '%', '"', '\\', '\n'];
+const FORBIDDEN_PATH_CHARS: [char; 6] = [':', ',', '%', '"', '\\', '\n'];
 /// The snapshot that `down` takes of a Lease store in `--etcd-servers-overrides`.
 pub const LEASE_SNAPSHOT: &str = "lease-store-snapshot.db";
 /// The cluster's entries, other than kubeconfigs, in the order of deletion. The record is last, so that a failed
@@ -36,20 +36,20 @@ const ENTRIES: [&str; 27] = [
     "addons.yaml",
     "kube-controller-manager.identity",
     "kube-scheduler.identity",
-    crate::switches::NO_PROXY,
-    crate::switches::DNS_PODS,
-    crate::switches::INGRESS,
-    crate::switches::INGRESS_IMAGE,
-    crate::switches::LOAD_BALANCER,
+    crate::switches::PROXY_DISABLED_FILE,
+    crate::switches::DNS_PODS_FILE,
+    crate::switches::INGRESS_ENABLED_FILE,
+    crate::switches::INGRESS_IMAGE_FILE,
+    crate::switches::LOAD_BALANCER_FILE,
     crate::config::NodeSettings::FILE,
     "lock",
-    RECORD,
+    RECORD_FILE,
 ];
 
 /// Checks that every daemon can use paths below the directory.
 pub fn check_path(dir: &Path, has_nodes: bool) -> anyhow::Result<()> {
     let shown = dir.to_str().context("the cluster directory must be valid UTF-8; choose another --dir")?;
-    if let Some(character) = shown.chars().find(|c| *c == ':' || has_nodes && SPECIAL.contains(c)) {
+    if let Some(character) = shown.chars().find(|c| *c == ':' || has_nodes && FORBIDDEN_PATH_CHARS.contains(c)) {
         bail!("the cluster directory {shown:?} must not contain {character:?}; choose another --dir");
     }
     let longest = dir.join(format!("nodes/node-{MAX_NODES}/containerd/containerd.sock.ttrpc"));
@@ -83,19 +83,19 @@ pub fn create(dir: &Path) -> anyhow::Result<Vec<PathBuf>> {
 }
 
 /// Creates the directories for the data of workloads, accessible only to their owner.
-pub fn create_private(cluster: &Cluster) -> anyhow::Result<()> {
+pub fn create_private_dirs(cluster: &Cluster) -> anyhow::Result<()> {
     let of_nodes = ["nodes", "volumes", "images"].into_iter().filter(|_| cluster.has_nodes());
     for dir in of_nodes.chain(["log", "decisions"]).map(|name| cluster.dir.join(name)) {
         let created = fs::DirBuilder::new().recursive(true).mode(0o700).create(&dir);
         created.with_context(|| format!("failed to create {}", dir.display()))?;
     }
-    restrict(cluster)
+    restrict_permissions(cluster)
 }
 
 /// Closes the cluster's existing directories to other users.
 ///
 /// The files inside keep their modes: volumes must be writable for pods of any user, and may contain setuid programs.
-pub fn restrict(cluster: &Cluster) -> anyhow::Result<()> {
+pub fn restrict_permissions(cluster: &Cluster) -> anyhow::Result<()> {
     // Certificates and PIDs are public, and private keys have their own mode.
     for dir in ENTRIES.into_iter().filter(|name| !matches!(*name, "pki" | "run")).map(|name| cluster.dir.join(name)) {
         if dir.metadata().is_ok_and(|found| found.is_dir() && found.permissions().mode() & 0o077 != 0) {

@@ -34,7 +34,7 @@ pub fn run(dir: &Path, wipe: bool, grace: Grace) -> anyhow::Result<Option<Vec<St
     if wipe {
         volumes::check_wipe(&cluster)?;
     }
-    data_dir::restrict(&cluster).unwrap_or_else(|error| eprintln!("warning: {error:#}"));
+    data_dir::restrict_permissions(&cluster).unwrap_or_else(|error| eprintln!("warning: {error:#}"));
     // A mount point makes the wipe fail, and the data then stays.
     let discards_data =
         wipe && (cluster.is_legacy() || data_dir::check_unmounted(&data_dir::entries(&cluster.dir)).is_ok());
@@ -64,7 +64,7 @@ fn save_lease_store(cluster: &Cluster) -> anyhow::Result<()> {
     let Some(extra) = cluster.settings.extra_args.get("kube-apiserver") else { return Ok(()) };
     let own = units::apiserver(cluster).args.into_iter().map(|arg| arg.to_string_lossy().into_owned());
     let file = cluster.dir.join(data_dir::LEASE_SNAPSHOT);
-    if host_setup::lease_override::save(&Vec::from_iter(own.chain(extra.iter().cloned())), &file)? {
+    if host_setup::lease_override::save_lease_snapshot(&Vec::from_iter(own.chain(extra.iter().cloned())), &file)? {
         eprintln!("Saved the Lease store to {}.", file.display());
     }
     Ok(())
@@ -80,7 +80,7 @@ pub(crate) fn stop_pods(
     grace: Grace,
 ) -> anyhow::Result<Vec<String>> {
     let ((), warnings) = steps.step_with_progress("stop the pods", cluster, &[], |progress| {
-        stop_units(cluster, |name| nodes.iter().any(|node| name == node.unit("kubelet")));
+        stop_units(cluster, |name| nodes.iter().any(|node| name == node.unit_name("kubelet")));
         shutdown::stop_pods(cluster, nodes, grace.grace_period, progress)
     })?;
     Ok(warnings)
@@ -90,11 +90,11 @@ fn stop_all_pods(steps: &mut Steps, cluster: &Cluster, grace: Grace) -> anyhow::
     stop_units(cluster, |name| name == unit::SUPERVISOR);
     // During a long grace period, the controllers would evict the pods of nodes without a kubelet.
     stop_units(cluster, |name| name == "kube-controller-manager");
-    stop_pods(steps, cluster, &possible_nodes(cluster), grace)
+    stop_pods(steps, cluster, &nodes_to_clean_up(cluster), grace)
 }
 
 fn has_pods(cluster: &Cluster) -> bool {
-    possible_nodes(cluster).iter().any(cleanup::has_processes)
+    nodes_to_clean_up(cluster).iter().any(cleanup::has_processes)
 }
 
 /// Like [`stop`], but first gives any running pods their grace periods.
@@ -107,12 +107,12 @@ pub(crate) fn stop_gracefully(cluster: &Cluster) -> anyhow::Result<()> {
 
 /// Stops the units whose names match, and waits until they have exited.
 pub(crate) fn stop_units(cluster: &Cluster, matches: impl Fn(&str) -> bool) {
-    let names = Vec::from_iter(unit::recorded(cluster).into_iter().filter(|name| matches(name)));
+    let names = Vec::from_iter(unit::units_with_pid_file(cluster).into_iter().filter(|name| matches(name)));
     unit::stop(cluster, &names, STOP_DEADLINE);
 }
 
 /// Whether a unit must outlive the node's containers.
-fn hosts_containers(name: &str) -> bool {
+fn is_container_runtime_unit(name: &str) -> bool {
     name.ends_with(".containerd") || name.ends_with(".init")
 }
 
@@ -121,7 +121,7 @@ fn owns_host_resources(cluster: &Cluster) -> bool {
     cluster.has_nodes() && Reservations::default().owner(cluster.index).is_none_or(|owner| owner == cluster.dir)
 }
 
-fn possible_nodes(cluster: &Cluster) -> Vec<Node> {
+fn nodes_to_clean_up(cluster: &Cluster) -> Vec<Node> {
     let count = if owns_host_resources(cluster) { MAX_NODES } else { 0 };
     (1..=count).map(|number| cluster.node(number)).collect()
 }
@@ -129,10 +129,10 @@ fn possible_nodes(cluster: &Cluster) -> Vec<Node> {
 /// Stops all processes of the cluster without waiting for pods, and removes its cgroups and network.
 pub(crate) fn stop(cluster: &Cluster) -> anyhow::Result<()> {
     let is_store = |name: &str| name == "etcd" || name.starts_with("kube-store");
-    let nodes = possible_nodes(cluster);
+    let nodes = nodes_to_clean_up(cluster);
     stop_units(cluster, |name| name == unit::SUPERVISOR);
     // Leaders release their Leases when they stop, which needs the API server and the store.
-    stop_units(cluster, |name| !hosts_containers(name) && !is_store(name) && name != "kube-apiserver");
+    stop_units(cluster, |name| !is_container_runtime_unit(name) && !is_store(name) && name != "kube-apiserver");
     stop_units(cluster, |name| name == "kube-apiserver");
     stop_units(cluster, is_store);
     cleanup::kill_containers(&nodes)?;
@@ -153,17 +153,17 @@ pub(crate) fn release_host(cluster: &Cluster) -> anyhow::Result<()> {
     if !owns_host_resources(cluster) {
         return Ok(());
     }
-    cleanup::remove_cgroups(&possible_nodes(cluster))?;
+    cleanup::remove_cgroups(&nodes_to_clean_up(cluster))?;
     cleanup::remove_session_cgroup(cluster);
     network::remove(cluster)
 }
 
 /// Stops one node without waiting for pods, and disconnects it.
 pub(crate) fn stop_node(cluster: &Cluster, node: &Node) -> anyhow::Result<()> {
-    let is_own = |name: &str| name.starts_with(&node.unit(""));
-    stop_units(cluster, |name| is_own(name) && !hosts_containers(name));
+    let is_own = |name: &str| name.starts_with(&node.unit_name(""));
+    stop_units(cluster, |name| is_own(name) && !is_container_runtime_unit(name));
     cleanup::kill_containers(std::slice::from_ref(node))?;
-    stop_units(cluster, |name| name == node.unit("containerd"));
+    stop_units(cluster, |name| name == node.unit_name("containerd"));
     stop_units(cluster, is_own);
     cleanup::remove_cgroups(std::slice::from_ref(node))?;
     network::remove_node(node)?;

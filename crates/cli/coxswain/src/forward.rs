@@ -20,22 +20,22 @@ use crate::{namespaces, registries};
 const MAX_CLIENTS: usize = 1024;
 const MAX_QUEUED_DATAGRAMS: usize = 32;
 const MAX_DATAGRAM: usize = 65_535;
-const UDP_IDLE: Duration = Duration::from_secs(30);
+const UDP_IDLE_TIMEOUT: Duration = Duration::from_secs(30);
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 const ACCEPT_RETRY: Duration = Duration::from_millis(100);
 
 /// The host ports that lead to a node.
-pub fn published<'a>(cluster: &'a Cluster, node: &Node) -> Vec<&'a Port> {
+pub fn published_ports<'a>(cluster: &'a Cluster, node: &Node) -> Vec<&'a Port> {
     cluster.settings.ports.iter().filter(|port| port.node == node.name).collect()
 }
 
-fn host_services(cluster: &Cluster) -> Vec<SocketAddr> {
+fn host_loopback_endpoints(cluster: &Cluster) -> Vec<SocketAddr> {
     Vec::from_iter(registries::loopback_endpoints(&cluster.settings.registries, &cluster.proxy()))
 }
 
 /// Whether a node has anything to forward.
 pub fn is_needed(cluster: &Cluster, node: &Node) -> bool {
-    !published(cluster, node).is_empty() || !host_services(cluster).is_empty()
+    !published_ports(cluster, node).is_empty() || !host_loopback_endpoints(cluster).is_empty()
 }
 
 /// Forwards until the process is stopped. SIGHUP reloads the published ports, and keeps open connections.
@@ -45,12 +45,12 @@ pub fn run(cluster: &Cluster, node: &str) -> anyhow::Result<()> {
     let node = cluster.find_node(node)?;
     tokio::runtime::Builder::new_current_thread().enable_all().build()?.block_on(async {
         let (mut tasks, mut open, mut hangups) = (JoinSet::new(), Vec::new(), signal(SignalKind::hangup())?);
-        listen(cluster, &node, &mut tasks, &mut open).await?;
-        for address in host_services(cluster) {
+        sync_listeners(cluster, &node, &mut tasks, &mut open).await?;
+        for address in host_loopback_endpoints(cluster) {
             let listener = namespaces::in_network(&node.netns, || Ok(std::net::TcpListener::bind(address)?));
             let listener = listener.with_context(|| format!("failed to listen on {address} in {}", node.name))?;
             listener.set_nonblocking(true)?;
-            tasks.spawn(tcp(TcpListener::from_std(listener)?, address));
+            tasks.spawn(forward_tcp(TcpListener::from_std(listener)?, address));
         }
         loop {
             tokio::select! {
@@ -60,7 +60,7 @@ pub fn run(cluster: &Cluster, node: &str) -> anyhow::Result<()> {
                 },
                 _ = hangups.recv() => {
                     let cluster = Cluster::load(&cluster.dir)?.context("the cluster was deleted")?;
-                    listen(&cluster, &node, &mut tasks, &mut open).await?;
+                    sync_listeners(&cluster, &node, &mut tasks, &mut open).await?;
                 }
             }
         }
@@ -68,21 +68,21 @@ pub fn run(cluster: &Cluster, node: &str) -> anyhow::Result<()> {
 }
 
 /// Opens and closes listeners until `open` has the node's published ports.
-async fn listen(
+async fn sync_listeners(
     cluster: &Cluster,
     node: &Node,
     tasks: &mut JoinSet<anyhow::Result<()>>,
     open: &mut Vec<(Port, AbortHandle)>,
 ) -> anyhow::Result<()> {
-    let mut wanted = published(cluster, node);
+    let mut wanted = published_ports(cluster, node);
     open.extract_if(.., |(port, _)| !wanted.contains(&&*port)).for_each(|(_, task)| task.abort());
     wanted.retain(|port| open.iter().all(|(other, _)| other != *port));
     for port in wanted {
         let target = SocketAddr::from((node.address, port.node_port));
         let failed = || format!("failed to listen on {}", port.host);
         let task = match port.protocol {
-            Protocol::Tcp => tasks.spawn(tcp(TcpListener::bind(port.host).await.with_context(failed)?, target)),
-            Protocol::Udp => tasks.spawn(udp(UdpSocket::bind(port.host).await.with_context(failed)?, target)),
+            Protocol::Tcp => tasks.spawn(forward_tcp(TcpListener::bind(port.host).await.with_context(failed)?, target)),
+            Protocol::Udp => tasks.spawn(forward_udp(UdpSocket::bind(port.host).await.with_context(failed)?, target)),
         };
         open.push((port.clone(), task));
     }
@@ -90,7 +90,7 @@ async fn listen(
 }
 
 /// Forwards each connection of a listener to `target`.
-pub async fn tcp(listener: TcpListener, target: SocketAddr) -> anyhow::Result<()> {
+pub async fn forward_tcp(listener: TcpListener, target: SocketAddr) -> anyhow::Result<()> {
     let slots = Arc::new(Semaphore::new(MAX_CLIENTS));
     loop {
         let slot = slots.clone().acquire_owned().await?;
@@ -109,7 +109,7 @@ pub async fn tcp(listener: TcpListener, target: SocketAddr) -> anyhow::Result<()
     }
 }
 
-async fn udp(socket: UdpSocket, target: SocketAddr) -> anyhow::Result<()> {
+async fn forward_udp(socket: UdpSocket, target: SocketAddr) -> anyhow::Result<()> {
     let (socket, mut buffer) = (Arc::new(socket), vec![0; MAX_DATAGRAM]);
     // Each client's queue, and the sequence number of its last datagram.
     let mut clients: HashMap<SocketAddr, (mpsc::Sender<Vec<u8>>, u64)> = HashMap::new();
@@ -146,7 +146,7 @@ async fn udp_session(
                 None => return Ok(()),
             },
             length = server.recv(&mut buffer) => socket.send_to(&buffer[..length?], client).await?,
-            () = tokio::time::sleep(UDP_IDLE) => return Ok(()),
+            () = tokio::time::sleep(UDP_IDLE_TIMEOUT) => return Ok(()),
         };
     }
 }
@@ -160,7 +160,7 @@ mod tests {
         let bind = || UdpSocket::bind("127.0.0.1:0");
         let (server, front, clients) = (bind().await?, bind().await?, [bind().await?, bind().await?]);
         let (address, mut byte) = (front.local_addr()?, [0]);
-        tokio::spawn(udp(front, server.local_addr()?));
+        tokio::spawn(forward_udp(front, server.local_addr()?));
         for (client, number) in clients.iter().zip(1..) {
             client.send_to(&[number], address).await?;
             let (_, from) = server.recv_from(&mut byte).await?;

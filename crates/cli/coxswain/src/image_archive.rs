@@ -13,7 +13,7 @@ use sha2::{Digest as _, Sha256};
 const OCI_INDEX: &str = "index.json";
 const DOCKER_INDEX: &str = "manifest.json";
 const NAME: &str = "io.containerd.image.name";
-const REF_NAME: &str = "org.opencontainers.image.ref.name";
+const REF_NAME_ANNOTATION: &str = "org.opencontainers.image.ref.name";
 const GZIP: &[u8] = &[0x1f, 0x8b];
 const ZSTD: &[u8] = &[0x28, 0xb5, 0x2f, 0xfd];
 /// The limit on the total size of the manifests and configurations in an archive.
@@ -34,7 +34,7 @@ type Files = HashMap<String, File>;
 
 /// Copies a plain or gzip archive to a plain one, and returns the image names. `tag` replaces the name in the archive.
 pub fn copy(input: &mut dyn Read, output: &mut dyn Write, tag: Option<&str>) -> anyhow::Result<Vec<String>> {
-    let tag = tag.map(normalize).transpose()?;
+    let tag = tag.map(normalize_image_name).transpose()?;
     let mut input = BufReader::new(input);
     ensure!(!input.fill_buf()?.starts_with(ZSTD), "zstd archives are not supported; decompress it with `unzstd` first");
     let is_gzip = input.fill_buf()?.starts_with(GZIP);
@@ -153,9 +153,9 @@ fn check_oci(descriptor: &Value, files: &Files, depth: u8) -> anyhow::Result<()>
 
 fn name_oci_image(image: &mut Value, files: &Files, tag: Option<&str>) -> anyhow::Result<Vec<String>> {
     // A reference name without these characters is only a tag.
-    let reference = image["annotations"][REF_NAME].as_str().filter(|name| name.contains(['/', ':']));
+    let reference = image["annotations"][REF_NAME_ANNOTATION].as_str().filter(|name| name.contains(['/', ':']));
     let Some(name) = tag.or(image["annotations"][NAME].as_str()).or(reference) else { return Ok(Vec::new()) };
-    let name = normalize(name)?;
+    let name = normalize_image_name(name)?;
     check_oci(image, files, 0)?;
     image["annotations"] = json!({NAME: name});
     Ok(vec![name])
@@ -169,13 +169,13 @@ fn name_docker_image(image: &mut Value, files: &Files, tag: Option<&str>) -> any
         ensure!(found.as_ref().is_none_or(|found| expected == found), "{CORRUPT}: {layer} does not match its digest");
     }
     let own = each(&image["RepoTags"]).filter_map(Value::as_str).filter(|_| tag.is_none());
-    let names = own.chain(tag).map(normalize).collect::<anyhow::Result<Vec<_>>>()?;
+    let names = own.chain(tag).map(normalize_image_name).collect::<anyhow::Result<Vec<_>>>()?;
     image["RepoTags"] = json!(names);
     Ok(names)
 }
 
 /// Adds the default registry, repository prefix and tag to an image name, as the container runtime does.
-fn normalize(name: &str) -> anyhow::Result<String> {
+fn normalize_image_name(name: &str) -> anyhow::Result<String> {
     let (registry, rest) = match name.split_once('/') {
         Some(("index.docker.io", rest)) => ("docker.io", rest),
         Some((first, rest)) if first.contains(['.', ':']) || first == "localhost" => (first, rest),
@@ -206,8 +206,7 @@ mod tests {
             json!({"config": {"digest": digest(&config)}, "layers": [{"digest": digest(LAYER)}]}).to_string();
         let mut files = vec![(path(&config), config.clone())];
         if is_oci {
-            let index =
-                json!({"manifests": [{"digest": digest(&manifest), "annotations": {REF_NAME: name.unwrap_or("v1")}}]});
+            let index = json!({"manifests": [{"digest": digest(&manifest), "annotations": {REF_NAME_ANNOTATION: name.unwrap_or("v1")}}]});
             files.extend([(path(LAYER), LAYER.into()), (path(&manifest), manifest)]);
             files.extend([("oci-layout".into(), "{}".into()), (OCI_INDEX.into(), index.to_string())]);
         } else {

@@ -11,7 +11,7 @@ use sha2::{Digest as _, Sha256};
 
 use crate::cluster::{Cluster, Node};
 use crate::node_config::PAUSE_IMAGE;
-use crate::oci::{Entry, Image, Store};
+use crate::oci::{BlobStore, Image, LayerEntry};
 use crate::steps::Steps;
 use crate::{host, image_archive, unit};
 
@@ -30,13 +30,13 @@ pub fn static_binary(path: &Path) -> anyhow::Result<Vec<u8>> {
 }
 
 /// The sandbox image, made from the `pause` program in `bin`.
-pub fn pause(bin: &Path) -> anyhow::Result<Image> {
+pub fn pause_image(bin: &Path) -> anyhow::Result<Image> {
     let data = static_binary(&bin.join("pause")).context("pause must be built by hack/up or hack/package")?;
     Ok(Image {
         repository: "pause".to_owned(),
         tag: "3.10".to_owned(),
         name: PAUSE_IMAGE.to_owned(),
-        layers: vec![vec![Entry::File { path: "pause".to_owned(), mode: 0o755, data }]],
+        layers: vec![vec![LayerEntry::File { path: "pause".to_owned(), mode: 0o755, data }]],
         entrypoint: vec!["/pause".to_owned()],
         cmd: Vec::new(),
         env: vec![format!("PATH={}", host::SYSTEM_PATH)],
@@ -45,7 +45,7 @@ pub fn pause(bin: &Path) -> anyhow::Result<Image> {
 
 /// Writes the archive of the sandbox image, so that a cluster starts without a registry.
 pub(crate) fn build_pause(cluster: &Cluster) -> anyhow::Result<()> {
-    Store::create(&cluster.dir.join("images/oci"))?.add(&pause(&cluster.bin)?)
+    BlobStore::create(&cluster.dir.join("images/oci"))?.add(&pause_image(&cluster.bin)?)
 }
 
 /// Writes the archive of the DNS pods' image, if the cluster has such pods.
@@ -63,7 +63,7 @@ pub fn import(archive: &Path, socket: &Path) -> anyhow::Result<()> {
 }
 
 /// The loaded archives with their sequence numbers, oldest first.
-fn loaded(cluster: &Cluster) -> Vec<(u64, PathBuf)> {
+fn loaded_archives(cluster: &Cluster) -> Vec<(u64, PathBuf)> {
     let numbered =
         |entry: fs::DirEntry| Some((entry.file_name().to_str()?.split_once('-')?.0.parse().ok()?, entry.path()));
     let mut all =
@@ -74,20 +74,20 @@ fn loaded(cluster: &Cluster) -> Vec<(u64, PathBuf)> {
 
 /// Imports the built-in images, and the loaded archives that a node does not have yet.
 pub(crate) fn sync(cluster: &Cluster, node: &Node) -> anyhow::Result<()> {
-    import(&cluster.dir.join("images/pause-3.10.tar"), &node.socket())?;
+    import(&cluster.dir.join("images/pause-3.10.tar"), &node.containerd_socket())?;
     if cluster.has_dns_pods() {
-        import(&cluster.dir.join(DNS_ARCHIVE), &node.socket())?;
+        import(&cluster.dir.join(DNS_ARCHIVE), &node.containerd_socket())?;
     }
-    let last: u64 = fs::read_to_string(checkpoint(node)).unwrap_or_default().parse().unwrap_or(0);
-    for (sequence, archive) in loaded(cluster).into_iter().filter(|(sequence, _)| *sequence > last) {
-        import(&archive, &node.socket())?;
-        fs::write(checkpoint(node), sequence.to_string())?;
+    let last: u64 = fs::read_to_string(import_checkpoint_path(node)).unwrap_or_default().parse().unwrap_or(0);
+    for (sequence, archive) in loaded_archives(cluster).into_iter().filter(|(sequence, _)| *sequence > last) {
+        import(&archive, &node.containerd_socket())?;
+        fs::write(import_checkpoint_path(node), sequence.to_string())?;
     }
     Ok(())
 }
 
 /// The file that holds the sequence number of the last archive that a node has imported.
-fn checkpoint(node: &Node) -> PathBuf {
+fn import_checkpoint_path(node: &Node) -> PathBuf {
     node.dir.join("last-loaded-image")
 }
 
@@ -95,8 +95,8 @@ fn checkpoint(node: &Node) -> PathBuf {
 pub(crate) fn running_nodes(cluster: &Cluster) -> anyhow::Result<Vec<Node>> {
     ensure!(cluster.has_nodes(), "cluster {} is control-plane-only, so it runs no images", cluster.name);
     let mut nodes = cluster.nodes();
-    nodes.retain(|node| unit::running(cluster, &node.unit("containerd")).is_some());
-    ensure!(!nodes.is_empty(), "no node is running; start the cluster with `{}`", cluster.command("up"));
+    nodes.retain(|node| unit::running(cluster, &node.unit_name("containerd")).is_some());
+    ensure!(!nodes.is_empty(), "no node is running; start the cluster with `{}`", cluster.command_hint("up"));
     Ok(nodes)
 }
 
@@ -107,7 +107,8 @@ pub(crate) fn load(cluster: &Cluster, sources: &[String], tag: Option<&str>) -> 
     let (mut steps, mut all) = (Steps::new(2 * sources.len()), Vec::new());
     let incoming = cluster.dir.join(LOADED).join("incoming");
     for source in sources {
-        let read = steps.step(&format!("read {source}"), cluster, &[], || read(source, &incoming, tag));
+        let read =
+            steps.step(&format!("read {source}"), cluster, &[], || copy_verified_archive(source, &incoming, tag));
         let result = read.and_then(|names| {
             steps.step("import into the nodes", cluster, &[], || distribute(cluster, &nodes, &incoming, &names))?;
             Ok(names)
@@ -119,7 +120,7 @@ pub(crate) fn load(cluster: &Cluster, sources: &[String], tag: Option<&str>) -> 
 }
 
 /// Copies a source to `incoming` as a verified archive, and returns its image names.
-fn read(source: &str, incoming: &Path, tag: Option<&str>) -> anyhow::Result<Vec<String>> {
+fn copy_verified_archive(source: &str, incoming: &Path, tag: Option<&str>) -> anyhow::Result<Vec<String>> {
     host_setup::files::write(incoming, "", host_setup::files::PRIVATE)?;
     let output = &mut fs::File::create(incoming)?;
     if source == "-" {
@@ -143,12 +144,13 @@ fn read(source: &str, incoming: &Path, tag: Option<&str>) -> anyhow::Result<Vec<
 }
 
 fn distribute(cluster: &Cluster, nodes: &[Node], incoming: &Path, names: &[String]) -> anyhow::Result<()> {
-    nodes.iter().try_for_each(|node| import(incoming, &node.socket()))?;
-    let (earlier, suffix) = (loaded(cluster), format!("-{}.tar", hex::encode(&Sha256::digest(names.join(" "))[..8])));
+    nodes.iter().try_for_each(|node| import(incoming, &node.containerd_socket()))?;
+    let (earlier, suffix) =
+        (loaded_archives(cluster), format!("-{}.tar", hex::encode(&Sha256::digest(names.join(" "))[..8])));
     let sequence = earlier.last().map_or(1, |(last, _)| last + 1);
     fs::File::open(incoming)?.sync_all()?;
     fs::rename(incoming, incoming.with_file_name(format!("{sequence}{suffix}")))?;
-    nodes.iter().try_for_each(|node| fs::write(checkpoint(node), sequence.to_string()))?;
+    nodes.iter().try_for_each(|node| fs::write(import_checkpoint_path(node), sequence.to_string()))?;
     let mut replaced = earlier.into_iter().filter(|(_, archive)| archive.to_string_lossy().ends_with(&suffix));
     replaced.try_for_each(|(_, archive)| host_setup::files::remove(archive))
 }

@@ -18,7 +18,7 @@ const SECTIONS: [&str; 3] = ["clusters", "users", "contexts"];
 const WAIT_INTERVAL: Duration = Duration::from_millis(200);
 
 /// The kubeconfig of a cluster. Its cluster, user and context are named `coxswain-NAME`.
-pub fn of(cluster: &Cluster) -> anyhow::Result<Value> {
+pub fn admin_kubeconfig(cluster: &Cluster) -> anyhow::Result<Value> {
     let admin = parse(&host_setup::files::text(cluster.kubeconfig())?)?;
     let name = format!("coxswain-{}", cluster.name);
     Ok(json!({
@@ -58,7 +58,7 @@ impl Access {
             ensure!(started.elapsed().as_secs() < seconds, "the cluster did not start within {seconds} s");
             std::thread::sleep(WAIT_INTERVAL);
         }
-        let mut config = of(&selector.load()?)?;
+        let mut config = admin_kubeconfig(&selector.load()?)?;
         if let Some(server) = self.server {
             let cluster = &mut config["clusters"][0]["cluster"];
             cluster["server"] = server.into();
@@ -78,14 +78,14 @@ fn parse(text: &str) -> anyhow::Result<Value> {
 
 /// Merges a kubeconfig into the user's file, and returns the path of that file.
 pub fn merge(config: &Value) -> anyhow::Result<PathBuf> {
-    let path = users_file()?.context("HOME is not set; set KUBECONFIG")?;
+    let path = user_kubeconfig_path()?.context("HOME is not set; set KUBECONFIG")?;
     merge_file(&path, config).with_context(|| format!("failed to update {}, which is unchanged", path.display()))?;
     Ok(path)
 }
 
 /// Removes what [`merge`] added to the user's file. Entries of another cluster with the same name stay.
 pub fn remove(config: &Value) -> anyhow::Result<()> {
-    let Some(path) = users_file()? else { return Ok(()) };
+    let Some(path) = user_kubeconfig_path()? else { return Ok(()) };
     let identity = |entry: &Value| (entry["name"].clone(), entry["cluster"]["certificate-authority-data"].clone());
     let existing = host_setup::files::text(&path).and_then(|text| parse(&text)).unwrap_or_default();
     if !host_setup::rest::each(&existing["clusters"]).any(|entry| identity(entry) == identity(&config["clusters"][0])) {
@@ -110,7 +110,7 @@ pub fn remove(config: &Value) -> anyhow::Result<()> {
 /// Finds the user's kubeconfig file.
 ///
 /// Under sudo, this permanently drops to the calling user, so that the process writes only what that user may write.
-fn users_file() -> anyhow::Result<Option<PathBuf>> {
+fn user_kubeconfig_path() -> anyhow::Result<Option<PathBuf>> {
     let mut home = std::env::home_dir();
     if let Some(user) = host::sudo_user() {
         nix::unistd::initgroups(&CString::new(user.name)?, user.gid)?;
@@ -131,7 +131,7 @@ fn merge_file(path: &Path, config: &Value) -> anyhow::Result<()> {
 /// Replaces a kubeconfig file atomically, and keeps its owner. That drops comments, so a file with any is saved first.
 fn update(path: &Path, edit: impl FnOnce(Value) -> anyhow::Result<Value>) -> anyhow::Result<()> {
     let file = path.canonicalize().or_else(|_| std::path::absolute(path))?;
-    let is_clusters = file.ends_with("admin.conf") && file.with_file_name(crate::cluster::RECORD).exists();
+    let is_clusters = file.ends_with("admin.conf") && file.with_file_name(crate::cluster::RECORD_FILE).exists();
     ensure!(!is_clusters, "it is a cluster's own file; unset KUBECONFIG");
     fs::create_dir_all(file.parent().unwrap_or(&file))?;
     // kubectl takes the same lock.

@@ -38,14 +38,15 @@ pub fn run(cluster: &Cluster, dir: &Path) -> anyhow::Result<Vec<String>> {
 
     let secrets = list(cluster, "secrets");
     let passwords = cluster.settings.registries.values().filter_map(|registry| registry.password.clone());
-    let known = Vec::from_iter(secrets.iter().flatten().flat_map(values).chain(passwords.map(String::into_bytes)));
+    let known =
+        Vec::from_iter(secrets.iter().flatten().flat_map(secret_values).chain(passwords.map(String::into_bytes)));
     let mut export = Export { dir, redactor: Redactor::new(&known)?, created: Vec::new(), warnings: Vec::new() };
     let mut status = json!(Status::of(cluster));
     status["version"] = daemon::build_info::version().into();
-    export.json("status.json", status)?;
-    export.logs(&cluster.dir.join("log"), "components".as_ref(), 0)?;
+    export.write_json("status.json", status)?;
+    export.copy_logs(&cluster.dir.join("log"), "components".as_ref(), 0)?;
     match secrets {
-        Ok(_) => export.workloads(cluster)?,
+        Ok(_) => export.export_workloads(cluster)?,
         // Without the Secrets, their values could not be masked.
         Err(error) => export.warnings.push(format!("left out objects and container logs: {error:#}")),
     }
@@ -61,14 +62,14 @@ fn list(cluster: &Cluster, resource: &str) -> anyhow::Result<Vec<Value>> {
 }
 
 /// The confidential values of a Secret.
-fn values(secret: &Value) -> impl Iterator<Item = Vec<u8>> {
+fn secret_values(secret: &Value) -> impl Iterator<Item = Vec<u8>> {
     let data = secret["data"].as_object().into_iter().flatten();
     data.filter(|(key, _)| !matches!(key.as_str(), "namespace" | "ca.crt" | "tls.crt"))
         .filter_map(|(_, value)| BASE64_STANDARD.decode(value.as_str()?).ok())
 }
 
 /// Removes the parts of an object that can hold environment variables and command lines.
-fn strip(object: &mut Value) {
+fn strip_sensitive_fields(object: &mut Value) {
     if let Some(metadata) = object["metadata"].as_object_mut() {
         metadata.retain(|field, _| !matches!(field.as_str(), "annotations" | "managedFields"));
     }
@@ -78,36 +79,40 @@ fn strip(object: &mut Value) {
 }
 
 impl Export<'_> {
-    fn workloads(&mut self, cluster: &Cluster) -> anyhow::Result<()> {
+    fn export_workloads(&mut self, cluster: &Cluster) -> anyhow::Result<()> {
         for resource in ["nodes", "pods", "events"] {
             match list(cluster, resource) {
                 Ok(mut objects) => {
-                    objects.iter_mut().for_each(strip);
-                    self.json(&format!("{resource}.json"), objects.into())?;
+                    objects.iter_mut().for_each(strip_sensitive_fields);
+                    self.write_json(&format!("{resource}.json"), objects.into())?;
                 }
                 Err(error) => self.warnings.push(format!("left out {resource}: {error:#}")),
             }
         }
         let containers = Path::new("containers");
         let mut nodes = cluster.nodes().into_iter();
-        nodes.try_for_each(|node| self.logs(&node.dir.join(POD_LOGS.on_host), &containers.join(&node.name), MAX_DEPTH))
+        nodes.try_for_each(|node| {
+            self.copy_logs(&node.dir.join(POD_LOGS.on_host), &containers.join(&node.name), MAX_DEPTH)
+        })
     }
 
-    fn json(&mut self, name: &str, mut value: Value) -> anyhow::Result<()> {
-        self.redactor.json(&mut value);
+    fn write_json(&mut self, name: &str, mut value: Value) -> anyhow::Result<()> {
+        self.redactor.redact_json(&mut value);
         let written = self.create(name.as_ref())?.write_all(inspect::json_text(&value).as_bytes());
         written.with_context(|| format!("failed to write {name}"))
     }
 
     /// Copies the log files in a directory, and `depth` levels below it. Does not follow links.
-    fn logs(&mut self, from: &Path, to: &Path, depth: usize) -> anyhow::Result<()> {
+    fn copy_logs(&mut self, from: &Path, to: &Path, depth: usize) -> anyhow::Result<()> {
         // The kubelet may rotate or delete a log at any time.
         for entry in fs::read_dir(from).into_iter().flatten().flatten() {
             let (from, to) = (entry.path(), to.join(entry.file_name()));
             match entry.file_type() {
-                Ok(kind) if kind.is_dir() && depth > 0 => self.logs(&from, &to, depth - 1)?,
+                Ok(kind) if kind.is_dir() && depth > 0 => self.copy_logs(&from, &to, depth - 1)?,
                 Ok(kind) if kind.is_file() => match File::open(&from) {
-                    Ok(log) => self.log(log, &to).with_context(|| format!("failed to export {}", from.display()))?,
+                    Ok(log) => {
+                        self.copy_log(log, &to).with_context(|| format!("failed to export {}", from.display()))?
+                    }
                     Err(error) => self.warnings.push(format!("left out {}: {error}", from.display())),
                 },
                 _ => {}
@@ -116,7 +121,7 @@ impl Export<'_> {
         Ok(())
     }
 
-    fn log(&mut self, log: File, to: &Path) -> anyhow::Result<()> {
+    fn copy_log(&mut self, log: File, to: &Path) -> anyhow::Result<()> {
         // Stop at the current length, because a log may grow faster than it is copied.
         let log = (&log).take(log.metadata()?.len());
         let (input, to): (Box<dyn std::io::Read + '_>, _) = match to.extension().and_then(|end| end.to_str()) {

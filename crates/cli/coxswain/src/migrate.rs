@@ -11,7 +11,7 @@ use crate::cluster::{Cluster, FORMAT_VERSION};
 use crate::node_layout;
 
 /// The collections whose objects can refer to a path on a node.
-const COLLECTIONS: [&str; 10] = [
+const HOST_PATH_COLLECTIONS: [&str; 10] = [
     "/api/v1/persistentvolumes",
     "/api/v1/pods",
     "/api/v1/replicationcontrollers",
@@ -30,7 +30,7 @@ pub fn run(cluster: &mut Cluster) -> anyhow::Result<()> {
         return Ok(());
     }
     let (api, mut paths) = (cluster.api()?, BTreeSet::new());
-    for collection in COLLECTIONS {
+    for collection in HOST_PATH_COLLECTIONS {
         collect_paths(&api.get(collection)?, &mut paths);
     }
     for path in paths.into_iter().filter(|path| path.is_absolute() && !path.starts_with(&cluster.dir)) {

@@ -8,7 +8,7 @@ use sha2::{Digest as _, Sha256};
 pub const DEFAULT_NAME: &str = "default";
 /// The directory of root's default cluster.
 pub const DEFAULT_DIR: &str = "/var/lib/coxswain";
-const MAX_NAME: usize = 32;
+const MAX_NAME_LENGTH: usize = 32;
 
 /// Resolves links in as much of an absolute path as exists.
 pub fn resolve(path: &Path) -> PathBuf {
@@ -25,10 +25,10 @@ pub fn resolve(path: &Path) -> PathBuf {
 /// Validates the value of `--name`.
 pub fn parse_name(name: &str) -> Result<String, String> {
     let is_allowed = |c: char| c.is_ascii_lowercase() || c.is_ascii_digit() || c == '-';
-    if (1..=MAX_NAME).contains(&name.len()) && name.chars().all(is_allowed) && !name.starts_with('-') {
+    if (1..=MAX_NAME_LENGTH).contains(&name.len()) && name.chars().all(is_allowed) && !name.starts_with('-') {
         return Ok(name.to_owned());
     }
-    Err(format!("use 1 to {MAX_NAME} lowercase letters, digits or hyphens, starting with a letter or digit"))
+    Err(format!("use 1 to {MAX_NAME_LENGTH} lowercase letters, digits or hyphens, starting with a letter or digit"))
 }
 
 /// The name of a cluster that was created with `--dir` alone.
@@ -38,7 +38,7 @@ pub fn name_for(dir: &Path) -> String {
     }
     let base = dir.file_name().unwrap_or_default().to_string_lossy().to_ascii_lowercase();
     let base: String =
-        base.chars().map(|c| if c.is_ascii_alphanumeric() { c } else { '-' }).take(MAX_NAME - 7).collect();
+        base.chars().map(|c| if c.is_ascii_alphanumeric() { c } else { '-' }).take(MAX_NAME_LENGTH - 7).collect();
     let hash = hex::encode(&Sha256::digest(dir.as_os_str().as_encoded_bytes())[..3]);
     format!("{base}-{hash}").trim_start_matches('-').to_owned()
 }

@@ -11,18 +11,18 @@ use nix::libc;
 use nix::sched::{CloneFlags, setns, unshare};
 
 /// The directory in which iproute2 keeps named network namespaces.
-pub(crate) const NAMESPACES: &str = "/run/netns";
+pub(crate) const NETNS_DIR: &str = "/run/netns";
 
 /// Runs `work` on a new thread, so that the caller's namespaces stay as they are.
-fn on_thread<T: Send>(work: impl FnOnce() -> T + Send) -> T {
+fn run_on_new_thread<T: Send>(work: impl FnOnce() -> T + Send) -> T {
     std::thread::scope(|scope| scope.spawn(work).join()).unwrap_or_else(|panic| std::panic::resume_unwind(panic))
 }
 
 /// Runs `work` in a named network namespace. Sockets and processes that it creates stay in that namespace.
 pub(crate) fn in_network<T: Send>(name: &str, work: impl FnOnce() -> anyhow::Result<T> + Send) -> anyhow::Result<T> {
     let failed = || format!("failed to enter network namespace {name}");
-    let namespace = File::open(Path::new(NAMESPACES).join(name)).with_context(failed)?;
-    on_thread(|| setns(namespace, CloneFlags::CLONE_NEWNET).with_context(failed).and_then(|()| work()))
+    let namespace = File::open(Path::new(NETNS_DIR).join(name)).with_context(failed)?;
+    run_on_new_thread(|| setns(namespace, CloneFlags::CLONE_NEWNET).with_context(failed).and_then(|()| work()))
 }
 
 /// Starts a command as PID 1 of a new PID namespace, in a named network namespace.
@@ -39,7 +39,7 @@ pub fn spawn_inside(init: i32, command: &mut Command) -> anyhow::Result<Child> {
     let open =
         |kind: &str| File::open(format!("/proc/{init}/ns/{kind}")).context("failed to open the node's namespaces");
     let (pid, others) = (open("pid")?, [open("net")?, open("uts")?, open("ipc")?, open("cgroup")?, open("mnt")?]);
-    let cgroups = crate::node_cgroup::membership_files(init)?;
+    let cgroups = crate::node_cgroup::open_procs_files(init)?;
     // SAFETY: the closure only makes system calls, and does not allocate.
     unsafe {
         command.pre_exec(move || {
@@ -47,7 +47,7 @@ pub fn spawn_inside(init: i32, command: &mut Command) -> anyhow::Result<Child> {
             Ok(others.iter().try_for_each(|other| setns(other, CloneFlags::empty()))?)
         });
     }
-    on_thread(|| {
+    run_on_new_thread(|| {
         setns(pid, CloneFlags::CLONE_NEWPID).context("failed to enter the node's PID namespace")?;
         Ok(command.spawn()?)
     })

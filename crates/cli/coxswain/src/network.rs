@@ -11,29 +11,29 @@ use serde_json::Value;
 use crate::cluster::{Cluster, MAX_NODES, Node};
 use crate::config::BuiltIn;
 use crate::host::{lock_host, run};
-use crate::namespaces::NAMESPACES;
+use crate::namespaces::NETNS_DIR;
 use crate::subnets::UsedNetwork;
 
 /// iproute2 mounts [`NETNS_DIR`] on first use and never unmounts it. This file records that a cluster caused that.
-const MOUNTED_FOR_US: &str = "/run/coxswain-netns-mounted";
+const NETNS_MOUNT_MARKER: &str = "/run/coxswain-netns-mounted";
 const IP_FORWARD: &str = "/proc/sys/net/ipv4/ip_forward";
 pub(crate) const IPV6_SETTINGS: &str = "/proc/sys/net/ipv6/conf";
 /// Routes with a shorter prefix are default routes. VPN clients install two /1 routes.
 pub(crate) const SHORTEST_PREFIX: u8 = 8;
 
-fn is_mounted() -> anyhow::Result<bool> {
-    Ok(host_setup::system::mounts_below("/run".as_ref())?.iter().any(|point| point == Path::new(NAMESPACES)))
+fn is_netns_dir_mounted() -> anyhow::Result<bool> {
+    Ok(host_setup::system::mounts_below("/run".as_ref())?.iter().any(|point| point == Path::new(NETNS_DIR)))
 }
 
 fn unmount_if_unused() -> anyhow::Result<()> {
-    let is_used = fs::read_dir(NAMESPACES).is_ok_and(|mut left| left.next().is_some());
-    if is_used || !Path::new(MOUNTED_FOR_US).exists() {
+    let is_used = fs::read_dir(NETNS_DIR).is_ok_and(|mut left| left.next().is_some());
+    if is_used || !Path::new(NETNS_MOUNT_MARKER).exists() {
         return Ok(());
     }
-    if is_mounted()? {
-        nix::mount::umount2(NAMESPACES, nix::mount::MntFlags::MNT_DETACH).context("failed to unmount /run/netns")?;
+    if is_netns_dir_mounted()? {
+        nix::mount::umount2(NETNS_DIR, nix::mount::MntFlags::MNT_DETACH).context("failed to unmount /run/netns")?;
     }
-    host_setup::files::remove(MOUNTED_FOR_US)
+    host_setup::files::remove(NETNS_MOUNT_MARKER)
 }
 
 pub(crate) fn ip(command: &str) -> anyhow::Result<String> {
@@ -56,10 +56,10 @@ fn bridges() -> anyhow::Result<Vec<(String, String)>> {
 }
 
 /// The directory of another cluster that is using this cluster's bridge name, if there is one.
-pub(crate) fn other_owner(cluster: &Cluster) -> anyhow::Result<Option<String>> {
+pub(crate) fn other_bridge_owner(cluster: &Cluster) -> anyhow::Result<Option<String>> {
     let is_others = |alias: &str| {
         crate::names::resolve(alias.as_ref()) != cluster.dir
-            && (alias.is_empty() || Path::new(alias).join(crate::cluster::RECORD).exists())
+            && (alias.is_empty() || Path::new(alias).join(crate::cluster::RECORD_FILE).exists())
     };
     Ok(bridges()?
         .into_iter()
@@ -106,7 +106,7 @@ fn enable_ipv6(link: &str) -> anyhow::Result<()> {
 /// Creates the bridge with the control plane's address, enables forwarding, and adds the firewall rules.
 pub(crate) fn ensure_bridge(cluster: &Cluster) -> anyhow::Result<()> {
     let (_lock, bridge) = (lock_host()?, cluster.bridge());
-    let other = other_owner(cluster)?;
+    let other = other_bridge_owner(cluster)?;
     ensure!(other.is_none(), "the bridge {bridge} is in use (alias {:?}); stop its owner", other.unwrap_or_default());
     if !link_exists(&bridge) {
         ip(&format!("link add {bridge} address {} type bridge forward_delay 0", mac(cluster.address())))?;
@@ -149,7 +149,7 @@ fn for_each_rule(
     cluster: &Cluster,
     mut visit: impl FnMut(&iptables::IPTables, &str, &str, &str) -> Result<(), Box<dyn std::error::Error>>,
 ) -> anyhow::Result<()> {
-    let ipv6 = cluster.ipv6().map(|prefix| ("ip6tables", IpNet::V6(prefix.nodes())));
+    let ipv6 = cluster.ipv6().map(|prefix| ("ip6tables", IpNet::V6(prefix.node_subnet())));
     for (name, subnet) in [("iptables", IpNet::V4(cluster.subnet()))].into_iter().chain(ipv6) {
         let program = crate::host::which(name).with_context(|| format!("{name} is not installed"))?;
         let cmd = program.to_string_lossy().into_owned().leak();
@@ -165,9 +165,9 @@ fn for_each_rule(
 /// Creates a node's network namespace with a link to the bridge, an address and a default route.
 pub(crate) fn ensure_node(cluster: &Cluster, node: &Node) -> anyhow::Result<()> {
     let (_lock, ns, link, bridge) = (lock_host()?, &node.netns, &node.link, cluster.bridge());
-    if !Path::new(NAMESPACES).join(ns).exists() {
-        if !is_mounted()? {
-            fs::write(MOUNTED_FOR_US, "").with_context(|| format!("failed to write {MOUNTED_FOR_US}"))?;
+    if !Path::new(NETNS_DIR).join(ns).exists() {
+        if !is_netns_dir_mounted()? {
+            fs::write(NETNS_MOUNT_MARKER, "").with_context(|| format!("failed to write {NETNS_MOUNT_MARKER}"))?;
         }
         ip(&format!("netns add {ns}"))?;
     }
@@ -194,7 +194,7 @@ pub(crate) fn ensure_node(cluster: &Cluster, node: &Node) -> anyhow::Result<()> 
 }
 
 /// Adds the host's route to a node's pods, for the API server's webhooks and proxying. IPv6 needs a dual-stack cluster.
-pub(crate) fn route_via(cluster: &Cluster, node: &Node, pod_cidr: &str) -> anyhow::Result<()> {
+pub(crate) fn add_pod_route(cluster: &Cluster, node: &Node, pod_cidr: &str) -> anyhow::Result<()> {
     let route = match (pod_cidr.parse()?, cluster.ipv6()) {
         (IpNet::V4(net), _) => format!("{net} via {}", node.address),
         (IpNet::V6(net), Some(prefix)) => format!("{net} via {}", prefix.address(node.address)),
@@ -209,7 +209,7 @@ pub(crate) fn route_via(cluster: &Cluster, node: &Node, pod_cidr: &str) -> anyho
 pub(crate) fn route_pod_subnet(cluster: &Cluster) -> anyhow::Result<()> {
     let first = cluster.nodes().into_iter().find(|node| link_exists(&node.link));
     let Some(node) = first.filter(|_| !cluster.has(BuiltIn::Podnet)) else { return Ok(()) };
-    cluster.pod_cidrs().split(',').try_for_each(|cidr| route_via(cluster, &node, cidr))
+    cluster.pod_cidrs().split(',').try_for_each(|cidr| add_pod_route(cluster, &node, cidr))
 }
 
 /// Removes what [`ensure_node`] created.
@@ -218,7 +218,7 @@ pub(crate) fn remove_node(node: &Node) -> anyhow::Result<()> {
     if link_exists(&node.link) {
         let _ = ip(&format!("link delete {}", node.link));
     }
-    if Path::new(NAMESPACES).join(&node.netns).exists() {
+    if Path::new(NETNS_DIR).join(&node.netns).exists() {
         ip(&format!("netns delete {}", node.netns))?;
     }
     Ok(())
@@ -227,7 +227,7 @@ pub(crate) fn remove_node(node: &Node) -> anyhow::Result<()> {
 /// Removes whatever is left of the cluster's network.
 pub fn remove(cluster: &Cluster) -> anyhow::Result<()> {
     let _lock = lock_host()?;
-    if other_owner(cluster)?.is_some() {
+    if other_bridge_owner(cluster)?.is_some() {
         return Ok(());
     }
     (1..=MAX_NODES).try_for_each(|number| remove_node(&cluster.node(number)))?;

@@ -19,10 +19,10 @@ pub const DAEMONS: &str = "node-daemons";
 /// On cgroups v1, a cgroup competes for CPU with single processes of the host. This is the weight of four processes.
 const CPU_SHARES: &str = "4096";
 /// The v2 controllers that pods need. `memory` is first, because it keeps new processes out of the parent cgroup.
-const REQUIRED: [&str; 3] = ["memory", "cpu", "pids"];
-const OPTIONAL: [&str; 3] = ["cpuset", "io", "hugetlb"];
+const REQUIRED_CONTROLLERS: [&str; 3] = ["memory", "cpu", "pids"];
+const OPTIONAL_CONTROLLERS: [&str; 3] = ["cpuset", "io", "hugetlb"];
 /// The cgroup to which a container's processes move, so that its root cgroup can delegate controllers.
-const CONTAINER_PROCESSES: &str = "init";
+const INIT_CGROUP: &str = "init";
 /// `docker exec` may add a process to the root cgroup while it is being emptied.
 const MAX_RETRIES: u32 = 100;
 const RETRY_DELAY: Duration = Duration::from_millis(100);
@@ -63,12 +63,12 @@ pub fn confine_to_own_cgroup() -> anyhow::Result<()> {
 pub fn delegate_controllers() -> anyhow::Result<()> {
     for root in writable_hierarchies().into_iter().filter(|root| root.join("cgroup.controllers").exists()) {
         let (available, enabled) = (text(root.join("cgroup.controllers"))?, text(root.join("cgroup.subtree_control"))?);
-        for controller in REQUIRED.into_iter().chain(OPTIONAL) {
+        for controller in REQUIRED_CONTROLLERS.into_iter().chain(OPTIONAL_CONTROLLERS) {
             let is_in = |list: &str| list.split_whitespace().any(|name| name == controller);
-            let is_required = REQUIRED.contains(&controller) && root == Path::new(MOUNT_POINT);
+            let is_required = REQUIRED_CONTROLLERS.contains(&controller) && root == Path::new(MOUNT_POINT);
             if is_in(&available) && !is_in(&enabled) {
                 let failed = || format!("failed to enable the {controller} controller in {}", root.display());
-                match enable(&root, controller).with_context(failed) {
+                match enable_controller(&root, controller).with_context(failed) {
                     Err(error) if !is_required => eprintln!("warning: {error:#}"),
                     result => result?,
                 }
@@ -84,11 +84,11 @@ pub fn delegate_controllers() -> anyhow::Result<()> {
 }
 
 /// Enables a controller for the children of a v2 cgroup.
-fn enable(root: &Path, controller: &str) -> std::io::Result<()> {
+fn enable_controller(root: &Path, controller: &str) -> std::io::Result<()> {
     let attempt = || {
         // Only the host's root cgroup, which has no type, can have both processes and controllers.
         if root.join("cgroup.type").exists() {
-            move_processes(root, &root.join(CONTAINER_PROCESSES))?;
+            move_processes(root, &root.join(INIT_CGROUP))?;
         }
         fs::write(root.join("cgroup.subtree_control"), format!("+{controller}"))
     };
@@ -115,13 +115,13 @@ fn move_processes(from: &Path, to: &Path) -> std::io::Result<()> {
 /// Moves this process into a new cgroup namespace, whose root is the cgroup `name` in every writable hierarchy.
 pub fn create_namespace(name: &str) -> anyhow::Result<()> {
     let all = writable_hierarchies();
-    all.iter().try_for_each(|hierarchy| enter(hierarchy, name))?;
+    all.iter().try_for_each(|hierarchy| enter_child_cgroup(hierarchy, name))?;
     unshare(CloneFlags::CLONE_NEWCGROUP).context("failed to create the node's cgroup namespace")?;
-    all.iter().try_for_each(|hierarchy| enter(&hierarchy.join(name), DAEMONS))
+    all.iter().try_for_each(|hierarchy| enter_child_cgroup(&hierarchy.join(name), DAEMONS))
 }
 
 /// Creates a child cgroup and moves this process into it.
-fn enter(parent: &Path, name: &str) -> anyhow::Result<()> {
+fn enter_child_cgroup(parent: &Path, name: &str) -> anyhow::Result<()> {
     let cgroup = parent.join(name);
     let failed = || format!("failed to enter cgroup {}", cgroup.display());
     fs::create_dir_all(&cgroup).with_context(failed)?;
@@ -140,13 +140,13 @@ fn enter(parent: &Path, name: &str) -> anyhow::Result<()> {
 /// Opens the files to which a process writes `0` to join the daemons of the node whose PID 1 is `init`.
 ///
 /// A node that an earlier release started has none.
-pub fn membership_files(init: i32) -> anyhow::Result<Vec<File>> {
+pub fn open_procs_files(init: i32) -> anyhow::Result<Vec<File>> {
     let all = hierarchies(format!("/proc/{init}/root{MOUNT_POINT}").as_ref());
     let files = all.iter().map(|root| root.join(DAEMONS).join("cgroup.procs")).filter(|file| file.exists());
     files.map(|file| File::options().write(true).open(file).context("failed to open the node's cgroup")).collect()
 }
 
-/// Whether a process is in the [`DAEMON_CGROUP`] cgroup of a node.
-pub fn contains(pid: i32) -> bool {
+/// Whether a process is in the [`DAEMONS`] cgroup of a node.
+pub fn is_node_daemon(pid: i32) -> bool {
     fs::read_to_string(format!("/proc/{pid}/cgroup")).is_ok_and(|all| all.lines().any(|line| line.ends_with(DAEMONS)))
 }

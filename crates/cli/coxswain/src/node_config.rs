@@ -5,9 +5,9 @@ use std::net::Ipv4Addr;
 use std::path::Path;
 
 use anyhow::Context;
-use host_setup::files::{self, PRIVATE, PUBLIC};
+use host_setup::files::{self, PRIVATE, PUBLIC_MODE};
 
-use crate::cluster::{Cluster, DNS_SERVICE_ADDRESS, Node, REGISTRY};
+use crate::cluster::{Cluster, DNS_SERVICE_ADDRESS, Node, TEST_REGISTRY};
 use crate::config::{BuiltIn, NodeSettings};
 use crate::node_layout::{self, CNI_BIN, CNI_CONF, CRI_SOCKET, REGISTRIES};
 use crate::{node_programs, registries};
@@ -17,7 +17,7 @@ pub const PAUSE_IMAGE: &str = "registry.k8s.io/pause:3.10";
 
 /// Disables disk-based image garbage collection and eviction. The node shares the host's disk, whose usage says nothing
 /// about the node.
-const EVICTION: &str = "imageGCHighThresholdPercent: 100
+const EVICTION_SETTINGS: &str = "imageGCHighThresholdPercent: 100
 evictionHard:
   memory.available: 100Mi
   nodefs.available: 0%
@@ -36,21 +36,21 @@ pub fn write(cluster: &Cluster, node: &Node) -> anyhow::Result<()> {
         files::remove(node.dir.join(CNI_CONF.on_host).join("10-coxswain.conflist"))?;
     }
     write_registries(cluster, &node.dir.join(REGISTRIES.on_host))?;
-    let config = containerd(node) + &registries::auth_toml(&cluster.settings.registries);
-    files::ensure(&node.dir.join("containerd/config.toml"), &config, PRIVATE)?;
+    let config = render_containerd_config(node) + &registries::auth_toml(&cluster.settings.registries);
+    files::write_if_changed(&node.dir.join("containerd/config.toml"), &config, PRIVATE)?;
     let (mut config, overrides) = (kubelet(cluster, node), NodeSettings::load(&cluster.dir)?.kubelet_config);
     if !overrides.is_empty() {
         let mut fields: serde_json::Map<_, _> = daemon::config::yaml(&config)?;
         fields.extend(overrides);
         config = serde_json::to_string_pretty(&fields)?;
     }
-    files::ensure(&node.dir.join("kubelet.yaml"), &config, PUBLIC).map(drop)
+    files::write_if_changed(&node.dir.join("kubelet.yaml"), &config, PUBLIC_MODE).map(drop)
 }
 
 /// Writes containerd's `certs.d`. Entries that the user added by hand stay.
 fn write_registries(cluster: &Cluster, dir: &Path) -> anyhow::Result<()> {
     let all = &cluster.settings.registries;
-    let test_mirror = format!("[host.\"http://{REGISTRY}\"]\n  capabilities = [\"pull\", \"resolve\"]\n");
+    let test_mirror = format!("[host.\"http://{TEST_REGISTRY}\"]\n  capabilities = [\"pull\", \"resolve\"]\n");
     for entry in fs::read_dir(dir)?.flatten() {
         let text = fs::read_to_string(entry.path().join("hosts.toml")).unwrap_or_default();
         let is_unused =
@@ -65,12 +65,12 @@ fn write_registries(cluster: &Cluster, dir: &Path) -> anyhow::Result<()> {
         }
     }
     if cluster.test_registry && !dir.join("_default/hosts.toml").exists() {
-        files::ensure(&dir.join("_default/hosts.toml"), &test_mirror, PUBLIC)?;
+        files::write_if_changed(&dir.join("_default/hosts.toml"), &test_mirror, PUBLIC_MODE)?;
     }
     for (host, registry) in all {
-        files::ensure(&dir.join(host).join("hosts.toml"), &registries::hosts_toml(host, all), PUBLIC)?;
+        files::write_if_changed(&dir.join(host).join("hosts.toml"), &registries::hosts_toml(host, all), PUBLIC_MODE)?;
         if let Some(ca) = &registry.ca_file {
-            files::ensure(&dir.join(host).join("ca.crt"), &files::text(ca)?, PUBLIC)?;
+            files::write_if_changed(&dir.join(host).join("ca.crt"), &files::text(ca)?, PUBLIC_MODE)?;
         }
     }
     Ok(())
@@ -102,7 +102,7 @@ fn can_lower_oom_scores(status: &str, uid_map: &str) -> bool {
     is_initial && effective.is_some_and(|set| set & CAP_SYS_RESOURCE != 0)
 }
 
-fn containerd(node: &Node) -> String {
+fn render_containerd_config(node: &Node) -> String {
     let [root, state, cdi, cni_conf, registries] =
         [node_layout::CONTAINERD_ROOT, node_layout::CONTAINERD_STATE, node_layout::CDI, CNI_CONF, REGISTRIES]
             .map(|dir| dir.path);
@@ -172,7 +172,7 @@ cgroupRoot: /{cgroup}
 podLogsDir: {pod_logs}
 containerLogLinksDir: {container_logs}
 failSwapOn: false
-{EVICTION}",
+{EVICTION_SETTINGS}",
         shared = host_setup::yaml::render(&shared),
         cgroup = node.cgroup,
         pod_logs = node_layout::POD_LOGS.path,

@@ -5,9 +5,9 @@ use std::path::{Path, PathBuf};
 /// The mount point of the host's root while the node's root is assembled.
 pub const HOST: &str = "/.host";
 /// The init process creates this file when the root is complete.
-pub const READY: &str = "/run/coxswain-node-ready";
+pub const READY_FILE: &str = "/run/coxswain-node-ready";
 /// The host's directories of programs and libraries. All but `/usr` may be links.
-pub const SYSTEM: [&str; 5] = ["/usr", "/bin", "/sbin", "/lib", "/lib64"];
+pub const SYSTEM_DIRS: [&str; 5] = ["/usr", "/bin", "/sbin", "/lib", "/lib64"];
 
 pub const CNI_BIN: &str = "/opt/cni/bin";
 pub const CRI_SOCKET: &str = "/run/containerd/containerd.sock";
@@ -49,7 +49,7 @@ pub fn is_reserved(path: &Path) -> bool {
     let whole = ["/proc", "/sys", "/dev", "/var/run/containerd", "/var/lib/kubelet/pods", HOST].map(Path::new);
     let collected = [CONTAINERD_ROOT, CONTAINERD_STATE, POD_LOGS, CONTAINER_LOGS].map(|dir| Path::new(dir.path));
     let mut trees = whole.into_iter().chain(collected);
-    let programs = SYSTEM.into_iter().flat_map(|dir| [PathBuf::from(dir), format!("/usr{dir}").into()]);
+    let programs = SYSTEM_DIRS.into_iter().flat_map(|dir| [PathBuf::from(dir), format!("/usr{dir}").into()]);
     let state = STATE_DIRS.iter().filter(|dir| dir.path != MANIFESTS.path).map(|dir| dir.path.into());
     trees.any(|tree| path.starts_with(tree) || tree.starts_with(path))
         || programs.chain(state).any(|dir| dir.starts_with(path))

@@ -17,12 +17,12 @@ use sha2::{Digest as _, Sha256};
 
 use crate::cluster::{Cluster, Node};
 use crate::config::NodeSettings;
-use crate::node_layout::{CNI_BIN, CONTAINERD_STATE, HOST, READY, STATE_DIRS, SYSTEM};
+use crate::node_layout::{CNI_BIN, CONTAINERD_STATE, HOST, READY_FILE, STATE_DIRS, SYSTEM_DIRS};
 use crate::node_programs::program_dirs;
 use crate::{data_dir, node_cgroup, node_config};
 
 /// The host's configuration that those programs need. The rest of `/etc` is not visible in nodes.
-const SYSTEM_CONFIG: [&str; 17] = [
+const SHARED_ETC_FILES: [&str; 17] = [
     "/etc/alternatives",
     "/etc/apparmor",
     "/etc/apparmor.d",
@@ -42,11 +42,11 @@ const SYSTEM_CONFIG: [&str; 17] = [
     "/var/lib/ca-certificates",
 ];
 /// The daemons whose logs appear in the node's `/var/log`, where the kubelet serves them. Nodes have no journal.
-const LOGGED: [&str; 2] = ["containerd", "kubelet"];
+const DAEMONS_WITH_LOGS: [&str; 2] = ["containerd", "kubelet"];
 
 /// One entry of the node's filesystem.
 #[derive(Debug)]
-enum Entry {
+enum MountEntry {
     Dir(u32),
     File(String),
     Link(PathBuf),
@@ -70,13 +70,13 @@ pub(crate) fn run_init(cluster: &Cluster, name: &str) -> anyhow::Result<()> {
     // Changing the root first keeps absolute links in the node's files from resolving to files of the host.
     change_root(&node.dir.join("root")).context("failed to change the root directory; nodes cannot run in a chroot")?;
     for (path, entry) in entries {
-        create(&path, &entry).with_context(|| format!("failed to set up {} in the node", path.display()))?;
+        create_entry(&path, &entry).with_context(|| format!("failed to set up {} in the node", path.display()))?;
     }
     umount2(HOST, MntFlags::MNT_DETACH)?;
     fs::remove_dir(HOST)?;
     // Pods with mountPropagation need shared mounts. They have no peers on the host.
     remount("/".as_ref(), MsFlags::MS_SHARED | MsFlags::MS_REC)?;
-    fs::write(READY, "")?;
+    fs::write(READY_FILE, "")?;
     Err(Command::new(cluster.bin.join("pause")).arg0("init").env_clear().exec()).context("failed to run pause")
 }
 
@@ -85,53 +85,56 @@ fn prepare_directories(cluster: &Cluster, node: &Node) -> anyhow::Result<()> {
     // containerd's state directory is in /run on a real node, so it must start empty.
     data_dir::remove(&state)?;
     [node.dir.join("root/.host"), state, cluster.dir.join("volumes")].iter().try_for_each(fs::create_dir_all)?;
-    for daemon in LOGGED {
-        fs::File::options().create(true).append(true).mode(0o644).open(cluster.log(&node.unit(daemon)))?;
+    for daemon in DAEMONS_WITH_LOGS {
+        fs::File::options().create(true).append(true).mode(0o644).open(cluster.log(&node.unit_name(daemon)))?;
     }
-    host_setup::files::remove(node.socket())?;
-    Ok(symlink("state/containerd.sock", node.socket())?)
+    host_setup::files::remove(node.containerd_socket())?;
+    Ok(symlink("state/containerd.sock", node.containerd_socket())?)
 }
 
-fn bind(source: impl AsRef<Path>, flags: MsFlags) -> anyhow::Result<Entry> {
+fn bind(source: impl AsRef<Path>, flags: MsFlags) -> anyhow::Result<MountEntry> {
     let source = source.as_ref();
-    Ok(Entry::Bind(source.canonicalize().with_context(|| format!("failed to resolve {}", source.display()))?, flags))
+    Ok(MountEntry::Bind(
+        source.canonicalize().with_context(|| format!("failed to resolve {}", source.display()))?,
+        flags,
+    ))
 }
 
 /// A directory of the host that the node can write to, as add-ons do. The changes are stored in `overlays/NAME`.
-fn overlay(node: &Node, name: &str, source: &Path) -> anyhow::Result<Entry> {
+fn overlay(node: &Node, name: &str, source: &Path) -> anyhow::Result<MountEntry> {
     let [upper, work] = ["upper", "work"].map(|part| node.dir.join("overlays").join(name).join(part));
     fs::create_dir_all(&upper).and(fs::create_dir_all(&work))?;
     let [lower, upper, work] = [source.canonicalize()?, upper, work].map(|dir| format!("{HOST}{}", dir.display()));
     // With overlayfs's `index=on`, a restored copy of the cluster could not be mounted.
-    Ok(Entry::Filesystem("overlay", format!("lowerdir={lower},upperdir={upper},workdir={work},index=off")))
+    Ok(MountEntry::Filesystem("overlay", format!("lowerdir={lower},upperdir={upper},workdir={work},index=off")))
 }
 
-fn tmpfs(mode: &str) -> Entry {
-    Entry::Filesystem("tmpfs", format!("mode={mode}"))
+fn tmpfs(mode: &str) -> MountEntry {
+    MountEntry::Filesystem("tmpfs", format!("mode={mode}"))
 }
 
 /// The entries that come from the kernel and the host's operating system.
-fn system_entries(node: &Node) -> anyhow::Result<Vec<(PathBuf, Entry)>> {
+fn system_entries(node: &Node) -> anyhow::Result<Vec<(PathBuf, MountEntry)>> {
     let mut all = vec![
-        ("/proc", Entry::Filesystem("proc", String::new())),
-        ("/sys", Entry::Filesystem("sysfs", String::new())),
+        ("/proc", MountEntry::Filesystem("proc", String::new())),
+        ("/sys", MountEntry::Filesystem("sysfs", String::new())),
         ("/dev", bind("/dev", MsFlags::MS_REC)?),
         ("/dev/shm", tmpfs("1777")),
         ("/run", tmpfs("755")),
-        ("/var/run", Entry::Link("../run".into())),
-        ("/etc/mtab", Entry::Link("../proc/self/mounts".into())),
-        ("/tmp", Entry::Dir(0o1777)),
-        ("/var/tmp", Entry::Dir(0o1777)),
-        ("/root", Entry::Dir(0o700)),
-        ("/mnt", Entry::Dir(0o755)),
+        ("/var/run", MountEntry::Link("../run".into())),
+        ("/etc/mtab", MountEntry::Link("../proc/self/mounts".into())),
+        ("/tmp", MountEntry::Dir(0o1777)),
+        ("/var/tmp", MountEntry::Dir(0o1777)),
+        ("/root", MountEntry::Dir(0o700)),
+        ("/mnt", MountEntry::Dir(0o755)),
     ];
     all.extend(bind("/sys/kernel/security", MsFlags::MS_REC).map(|entry| ("/sys/kernel/security", entry)));
     let mut all = Vec::from_iter(all.into_iter().map(|(path, entry)| (PathBuf::from(path), entry)));
-    let mut read_only = Vec::from(SYSTEM_CONFIG.map(PathBuf::from));
-    for dir in SYSTEM.into_iter().filter(|dir| Path::new(dir).exists()) {
+    let mut read_only = Vec::from(SHARED_ETC_FILES.map(PathBuf::from));
+    for dir in SYSTEM_DIRS.into_iter().filter(|dir| Path::new(dir).exists()) {
         all.push((
             dir.into(),
-            fs::read_link(dir).map(Entry::Link).or_else(|_| overlay(node, &dir[1..], dir.as_ref()))?,
+            fs::read_link(dir).map(MountEntry::Link).or_else(|_| overlay(node, &dir[1..], dir.as_ref()))?,
         ));
         // An overlay does not show the mounts below its source.
         read_only.extend(host_setup::system::mounts_below(dir.as_ref())?);
@@ -143,13 +146,13 @@ fn system_entries(node: &Node) -> anyhow::Result<Vec<(PathBuf, Entry)>> {
 }
 
 /// The host's cgroup hierarchies, each with the node's cgroup as its root.
-fn cgroup_entries(node: &Node) -> anyhow::Result<Vec<(PathBuf, Entry)>> {
+fn cgroup_entries(node: &Node) -> anyhow::Result<Vec<(PathBuf, MountEntry)>> {
     let (top, mut all) = (Path::new(node_cgroup::MOUNT_POINT), Vec::new());
     let hierarchies = node_cgroup::hierarchies(top);
     if hierarchies != [top] {
         all.push((top.to_owned(), tmpfs("755")));
         let paths = fs::read_dir(top)?.flatten().map(|entry| entry.path());
-        all.extend(paths.filter_map(|path| Some((path.clone(), Entry::Link(fs::read_link(path).ok()?)))));
+        all.extend(paths.filter_map(|path| Some((path.clone(), MountEntry::Link(fs::read_link(path).ok()?)))));
     }
     for hierarchy in hierarchies {
         // The node has no cgroup in a read-only hierarchy.
@@ -159,20 +162,20 @@ fn cgroup_entries(node: &Node) -> anyhow::Result<Vec<(PathBuf, Entry)>> {
     Ok(all)
 }
 
-fn node_entries(cluster: &Cluster, node: &Node) -> anyhow::Result<Vec<(PathBuf, Entry)>> {
+fn node_entries(cluster: &Cluster, node: &Node) -> anyhow::Result<Vec<(PathBuf, MountEntry)>> {
     let read = |path: &Path| daemon::text::read_lossy(path).unwrap_or_default();
     let machine_id = hex::encode(&Sha256::digest(read(&cluster.pki().join("sa.pub")) + &node.name)[..16]);
     let hosts = format!("127.0.0.1 localhost\n{} {}\n{}", node.address, node.name, read("/etc/hosts".as_ref()));
     let resolv_conf = node_config::resolv_conf(&read("/etc/resolv.conf".as_ref()), cluster.address());
-    let plugins = host_setup::cni::find().context("the CNI plugins are not installed")?;
-    let mut all: Vec<(PathBuf, Entry)> = vec![
-        ("/etc/hostname".into(), Entry::File(format!("{}\n", node.name))),
-        ("/etc/machine-id".into(), Entry::File(machine_id + "\n")),
-        ("/etc/hosts".into(), Entry::File(hosts)),
-        ("/etc/nsswitch.conf".into(), Entry::File("hosts: files dns\n".to_owned())),
-        ("/etc/resolv.conf".into(), Entry::File(resolv_conf)),
+    let plugins = host_setup::cni::find_plugin_dir().context("the CNI plugins are not installed")?;
+    let mut all: Vec<(PathBuf, MountEntry)> = vec![
+        ("/etc/hostname".into(), MountEntry::File(format!("{}\n", node.name))),
+        ("/etc/machine-id".into(), MountEntry::File(machine_id + "\n")),
+        ("/etc/hosts".into(), MountEntry::File(hosts)),
+        ("/etc/nsswitch.conf".into(), MountEntry::File("hosts: files dns\n".to_owned())),
+        ("/etc/resolv.conf".into(), MountEntry::File(resolv_conf)),
         // The kubelet reports the free space of this link's target as the capacity for size-limited volumes.
-        ("/run/coxswain-volumes".into(), Entry::Link(cluster.volumes())),
+        ("/run/coxswain-volumes".into(), MountEntry::Link(cluster.volumes())),
     ];
     let mut mounts = vec![
         (PathBuf::from(CNI_BIN), overlay(node, "cni", &plugins)?),
@@ -185,11 +188,11 @@ fn node_entries(cluster: &Cluster, node: &Node) -> anyhow::Result<Vec<(PathBuf, 
     for dir in STATE_DIRS {
         mounts.push((dir.path.into(), bind(node.dir.join(dir.on_host), MsFlags::MS_REC)?));
     }
-    for daemon in LOGGED {
-        let log = bind(cluster.log(&node.unit(daemon)), MsFlags::MS_RDONLY)?;
+    for daemon in DAEMONS_WITH_LOGS {
+        let log = bind(cluster.log(&node.unit_name(daemon)), MsFlags::MS_RDONLY)?;
         mounts.push((format!("/var/log/{daemon}.log").into(), log));
     }
-    let is_visible = |dir: &PathBuf| SYSTEM.iter().any(|system| dir.starts_with(system)) || *dir == cluster.dir;
+    let is_visible = |dir: &PathBuf| SYSTEM_DIRS.iter().any(|system| dir.starts_with(system)) || *dir == cluster.dir;
     for dir in program_dirs(node).into_iter().chain([cluster.bin.clone()]).filter(|dir| !is_visible(dir)) {
         mounts.push((dir.clone(), bind(dir, MsFlags::MS_RDONLY)?));
     }
@@ -217,24 +220,24 @@ fn remount(path: &Path, flags: MsFlags) -> nix::Result<()> {
     mount(None::<&str>, path, None::<&str>, flags, None::<&str>)
 }
 
-fn create(path: &Path, entry: &Entry) -> anyhow::Result<()> {
+fn create_entry(path: &Path, entry: &MountEntry) -> anyhow::Result<()> {
     fs::create_dir_all(path.parent().unwrap_or(path))?;
-    if matches!(entry, Entry::File(_) | Entry::Link(_)) {
+    if matches!(entry, MountEntry::File(_) | MountEntry::Link(_)) {
         let _ = fs::remove_file(path).or_else(|_| fs::remove_dir(path));
     }
     match entry {
-        Entry::File(text) => fs::write(path, text)?,
-        Entry::Link(target) => symlink(target, path)?,
-        Entry::Dir(mode) => {
+        MountEntry::File(text) => fs::write(path, text)?,
+        MountEntry::Link(target) => symlink(target, path)?,
+        MountEntry::Dir(mode) => {
             fs::create_dir_all(path)?;
             fs::set_permissions(path, fs::Permissions::from_mode(*mode))?;
         }
-        Entry::Filesystem(kind, options) => {
+        MountEntry::Filesystem(kind, options) => {
             fs::create_dir_all(path)?;
             mount(Some(*kind), path, Some(*kind), MsFlags::empty(), Some(options.as_str()))
                 .with_context(|| format!("failed to mount a filesystem of type {kind}"))?;
         }
-        Entry::Bind(source, flags) => create_bind(&Path::new(HOST).join(source.strip_prefix("/")?), path, *flags)?,
+        MountEntry::Bind(source, flags) => create_bind(&Path::new(HOST).join(source.strip_prefix("/")?), path, *flags)?,
     }
     Ok(())
 }

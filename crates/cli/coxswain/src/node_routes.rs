@@ -11,7 +11,7 @@ use crate::cluster::Cluster;
 use crate::readiness;
 
 /// Each event of this watch triggers [`NodeRoutes::sync`].
-pub const WATCH: &str = "/api/v1/nodes?watch=true&timeoutSeconds=1800";
+pub const NODE_WATCH_URL: &str = "/api/v1/nodes?watch=true&timeoutSeconds=1800";
 
 /// The UID and the pod CIDRs of each Node when its routes were last added.
 #[derive(Default)]

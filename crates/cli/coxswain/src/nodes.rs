@@ -16,12 +16,12 @@ use crate::{data_dir, down, namespaces, node_data, node_programs, preflight, sta
 
 /// Locks the selected cluster, which must be running with real nodes and an API server.
 fn lock_running(selector: &Selector) -> anyhow::Result<(Cluster, File)> {
-    lock_if(selector, |cluster| unit::running(cluster, "kube-apiserver").is_some())
+    lock_if_running(selector, |cluster| unit::running(cluster, "kube-apiserver").is_some())
 }
 
-fn lock_if(selector: &Selector, is_running: fn(&Cluster) -> bool) -> anyhow::Result<(Cluster, File)> {
+fn lock_if_running(selector: &Selector, is_running: fn(&Cluster) -> bool) -> anyhow::Result<(Cluster, File)> {
     let (cluster, lock) = selector.lock()?;
-    let (name, up) = (&cluster.name, cluster.command("up"));
+    let (name, up) = (&cluster.name, cluster.command_hint("up"));
     ensure!(
         cluster.has_nodes(),
         "cluster {name} is control-plane-only; add simulated nodes with `{up} --hollow-nodes N`"
@@ -38,7 +38,7 @@ pub fn add(selector: &Selector) -> anyhow::Result<Node> {
     cluster.save()?;
     // A restored record may not list a node whose files are still there.
     let is_new = !node.dir.exists();
-    crate::interrupt::catching(|| boot(&cluster, &node))
+    crate::interrupt::with_signal_handlers(|| boot(&cluster, &node))
         .inspect_err(|_| up::warn_on_failure(undo_add(&mut cluster, &node, is_new)))?;
     Ok(node)
 }
@@ -62,13 +62,13 @@ pub fn start(selector: &Selector, name: &str) -> anyhow::Result<Node> {
 }
 
 fn boot(cluster: &Cluster, node: &Node) -> anyhow::Result<()> {
-    start::certificates(cluster)?;
-    start::nodes(&mut Steps::new(2), cluster, std::slice::from_ref(node))
+    start::ensure_certificates(cluster)?;
+    start::start_nodes(&mut Steps::new(2), cluster, std::slice::from_ref(node))
 }
 
 /// Stops a node, and returns it with the warnings about its pods.
 pub fn stop(selector: &Selector, name: &str, grace: Grace) -> anyhow::Result<(Node, Vec<String>)> {
-    let (cluster, _lock) = lock_if(selector, unit::any_running)?;
+    let (cluster, _lock) = lock_if_running(selector, unit::any_running)?;
     let (node, mut steps) = (cluster.find_node(name)?, Steps::new(2));
     let warnings = down::stop_pods(&mut steps, &cluster, std::slice::from_ref(&node), grace)?;
     steps.step("stop the node", &cluster, &[], || down::stop_node(&cluster, &node))?;
@@ -84,7 +84,7 @@ pub fn remove(
 ) -> anyhow::Result<(Node, Vec<String>)> {
     let (mut cluster, _lock) = lock_running(selector)?;
     let node = cluster.find_node(name)?;
-    let wipe = cluster.command("down --wipe");
+    let wipe = cluster.command_hint("down --wipe");
     ensure!(
         cluster.nodes().len() > 1,
         "{name} is the only node; add another first, or delete the cluster with `{wipe}`"
@@ -104,7 +104,7 @@ pub fn remove(
 fn delete(cluster: &mut Cluster, node: &Node) -> anyhow::Result<()> {
     let (api, name) = (cluster.api()?, &node.name);
     down::stop_node(cluster, node)?;
-    let volumes = node_data::volumes(cluster, node)?;
+    let volumes = node_data::volume_paths(cluster, node)?;
     api.delete(&format!("/api/v1/nodes/{name}"))?;
     // The pod garbage collector would do this too, but only after a delay.
     for pod in api.list(&format!("/api/v1/pods?fieldSelector=spec.nodeName%3D{name}"))? {

@@ -10,11 +10,11 @@ use serde_json::{Value, json};
 use sha2::{Digest, Sha256};
 
 pub const MANIFEST: &str = "application/vnd.oci.image.manifest.v1+json";
-const CONFIG: &str = "application/vnd.oci.image.config.v1+json";
-const LAYER: &str = "application/vnd.oci.image.layer.v1.tar";
+const CONFIG_MEDIA_TYPE: &str = "application/vnd.oci.image.config.v1+json";
+const LAYER_MEDIA_TYPE: &str = "application/vnd.oci.image.layer.v1.tar";
 
 #[derive(Clone, Debug)]
-pub enum Entry {
+pub enum LayerEntry {
     Dir { path: String, mode: u32 },
     File { path: String, mode: u32, data: Vec<u8> },
     Link { path: String, target: String },
@@ -28,7 +28,7 @@ pub struct Image {
     pub tag: String,
     /// The full name that containerd knows it by.
     pub name: String,
-    pub layers: Vec<Vec<Entry>>,
+    pub layers: Vec<Vec<LayerEntry>>,
     pub entrypoint: Vec<String>,
     pub cmd: Vec<String>,
     pub env: Vec<String>,
@@ -36,12 +36,12 @@ pub struct Image {
 
 /// A directory of blobs with an index of tags.
 #[derive(Debug)]
-pub struct Store {
+pub struct BlobStore {
     dir: PathBuf,
     tags: BTreeMap<String, String>,
 }
 
-impl Store {
+impl BlobStore {
     pub fn create(dir: &Path) -> anyhow::Result<Self> {
         fs::create_dir_all(dir.join("blobs/sha256")).with_context(|| format!("cannot create {}", dir.display()))?;
         Ok(Self { dir: dir.to_owned(), tags: BTreeMap::new() })
@@ -51,7 +51,7 @@ impl Store {
     pub fn add(&mut self, image: &Image) -> anyhow::Result<()> {
         let mut layers = Vec::new();
         for entries in &image.layers {
-            layers.push(self.blob(&layer(entries)?, LAYER)?);
+            layers.push(self.write_blob(&layer(entries)?, LAYER_MEDIA_TYPE)?);
         }
         let diff_ids: Vec<&Value> = layers.iter().map(|l| &l["digest"]).collect();
         let config = json!({
@@ -60,21 +60,21 @@ impl Store {
             "config": { "Env": image.env, "Entrypoint": image.entrypoint, "Cmd": image.cmd },
             "rootfs": { "type": "layers", "diff_ids": diff_ids },
         });
-        let config = self.blob(&serde_json::to_vec(&config)?, CONFIG)?;
+        let config = self.write_blob(&serde_json::to_vec(&config)?, CONFIG_MEDIA_TYPE)?;
         let manifest = json!({ "schemaVersion": 2, "mediaType": MANIFEST, "config": config, "layers": layers });
-        let manifest = self.blob(&serde_json::to_vec(&manifest)?, MANIFEST)?;
+        let manifest = self.write_blob(&serde_json::to_vec(&manifest)?, MANIFEST)?;
         let digest = manifest["digest"].as_str().unwrap_or_default().to_owned();
-        self.archive(image, &manifest, &config, &layers)?;
+        self.write_archive(image, &manifest, &config, &layers)?;
         self.tags.insert(format!("{}:{}", image.repository, image.tag), digest);
         Ok(())
     }
 
-    pub fn finish(self) -> anyhow::Result<()> {
+    pub fn write_index(self) -> anyhow::Result<()> {
         let text = serde_json::to_string_pretty(&self.tags)?;
-        host_setup::files::write(&self.dir.join("tags.json"), &text, host_setup::files::PUBLIC)
+        host_setup::files::write(&self.dir.join("tags.json"), &text, host_setup::files::PUBLIC_MODE)
     }
 
-    fn blob(&self, data: &[u8], media_type: &str) -> anyhow::Result<Value> {
+    fn write_blob(&self, data: &[u8], media_type: &str) -> anyhow::Result<Value> {
         let hex = hex::encode(Sha256::digest(data));
         let path = self.dir.join("blobs/sha256").join(&hex);
         if !path.exists() {
@@ -84,7 +84,7 @@ impl Store {
     }
 
     /// Writes an OCI layout to `<repository's last part>-<tag>.tar`, next to the directory of blobs.
-    fn archive(&self, image: &Image, manifest: &Value, config: &Value, layers: &[Value]) -> anyhow::Result<()> {
+    fn write_archive(&self, image: &Image, manifest: &Value, config: &Value, layers: &[Value]) -> anyhow::Result<()> {
         let base = image.repository.rsplit('/').next().unwrap_or_default();
         let path = self.dir.parent().unwrap_or(&self.dir).join(format!("{base}-{}.tar", image.tag));
         let mut described = manifest.clone();
@@ -103,17 +103,17 @@ impl Store {
     }
 }
 
-fn layer(entries: &[Entry]) -> anyhow::Result<Vec<u8>> {
+fn layer(entries: &[LayerEntry]) -> anyhow::Result<Vec<u8>> {
     let mut tar = tar::Builder::new(Vec::new());
     for entry in entries {
         match entry {
-            Entry::File { path, mode, data } => append(&mut tar, path, *mode, data)?,
-            Entry::Dir { path, mode } => {
+            LayerEntry::File { path, mode, data } => append(&mut tar, path, *mode, data)?,
+            LayerEntry::Dir { path, mode } => {
                 let mut header = header(*mode, 0);
                 header.set_entry_type(tar::EntryType::Directory);
                 tar.append_data(&mut header, path, std::io::empty())?;
             }
-            Entry::Link { path, target } => {
+            LayerEntry::Link { path, target } => {
                 let mut header = header(0o777, 0);
                 header.set_entry_type(tar::EntryType::Symlink);
                 tar.append_link(&mut header, path, target)?;
@@ -153,9 +153,9 @@ mod tests {
     fn the_same_contents_make_the_same_blobs() {
         let dir = std::env::temp_dir().join(format!("coxswain-oci-{}", std::process::id()));
         let entries = vec![
-            Entry::Dir { path: "bin".into(), mode: 0o755 },
-            Entry::File { path: "bin/x".into(), mode: 0o755, data: b"x".to_vec() },
-            Entry::Link { path: "bin/y".into(), target: "x".into() },
+            LayerEntry::Dir { path: "bin".into(), mode: 0o755 },
+            LayerEntry::File { path: "bin/x".into(), mode: 0o755, data: b"x".to_vec() },
+            LayerEntry::Link { path: "bin/y".into(), target: "x".into() },
         ];
         let image = Image {
             repository: "library/x".into(),
@@ -169,9 +169,9 @@ mod tests {
         let mut blobs = Vec::new();
         for round in ["a", "b"] {
             let oci = dir.join(round).join("oci");
-            let mut store = Store::create(&oci).expect("temp dir is writable");
+            let mut store = BlobStore::create(&oci).expect("temp dir is writable");
             store.add(&image).expect("added");
-            store.finish().expect("finished");
+            store.write_index().expect("finished");
             let mut names: Vec<_> =
                 fs::read_dir(oci.join("blobs/sha256")).expect("made").flatten().map(|e| e.file_name()).collect();
             names.sort();

@@ -13,29 +13,29 @@ use crate::cluster::Cluster;
 use crate::network::{SHORTEST_PREFIX, ip, ip_json};
 
 /// Each event of this watch triggers [`sync`].
-pub const WATCH: &str = "/api/v1/pods?watch=true&timeoutSeconds=1800";
+pub const POD_WATCH_URL: &str = "/api/v1/pods?watch=true&timeoutSeconds=1800";
 /// This metric distinguishes our routes from others on the cluster's bridge.
-const METRIC: u32 = 76;
+const ROUTE_METRIC: u32 = 76;
 
 /// The gateway of each pod address.
 type Routes = BTreeMap<IpAddr, IpAddr>;
 
 /// Adds and removes routes to match the pods. Returns the pod addresses that the host uses for something else.
 pub fn sync(cluster: &Cluster) -> anyhow::Result<BTreeSet<IpAddr>> {
-    let mut wanted = wanted(cluster, &cluster.api()?.list("/api/v1/pods")?);
-    let (current, foreign) = classify(cluster, &ip_json("route show table all")?);
+    let mut wanted = wanted_routes(cluster, &cluster.api()?.list("/api/v1/pods")?);
+    let (current, foreign) = partition_routes(cluster, &ip_json("route show table all")?);
     let conflicts = wanted.extract_if(.., |pod, _| foreign.iter().any(|net| net.contains(pod)));
     let conflicts = conflicts.map(|(pod, _)| pod).collect();
     let stale = current.iter().filter(|(pod, _)| !wanted.contains_key(pod)).map(|route| ("delete", route));
     let new = wanted.iter().filter(|(pod, via)| current.get(pod) != Some(via)).map(|route| ("replace", route));
     let mut outcome = Ok(());
     for (verb, (pod, via)) in stale.chain(new) {
-        outcome = outcome.and(ip(&format!("route {verb} {pod} via {via} metric {METRIC}")).map(drop));
+        outcome = outcome.and(ip(&format!("route {verb} {pod} via {via} metric {ROUTE_METRIC}")).map(drop));
     }
     outcome.map(|()| conflicts)
 }
 
-fn wanted(cluster: &Cluster, pods: &[Value]) -> Routes {
+fn wanted_routes(cluster: &Cluster, pods: &[Value]) -> Routes {
     let has_ended = |pod: &Value| matches!(pod["status"]["phase"].as_str(), Some("Succeeded" | "Failed"));
     let mut pods = Vec::from_iter(pods.iter().filter(|pod| pod["spec"]["hostNetwork"] != true && !has_ended(pod)));
     // A pod on a stopped node may still list an address that was reassigned. The last pod wins.
@@ -57,7 +57,7 @@ fn wanted(cluster: &Cluster, pods: &[Value]) -> Routes {
 }
 
 /// Splits the host's routing tables into the routes of this module, and the networks that they must not override.
-fn classify(cluster: &Cluster, table: &[Value]) -> (Routes, Vec<IpNet>) {
+fn partition_routes(cluster: &Cluster, table: &[Value]) -> (Routes, Vec<IpNet>) {
     let (mut own, mut foreign) = (Routes::new(), Vec::new());
     let pod_subnet = IpNet::V4(cluster.pod_cidr());
     for route in table {
@@ -66,7 +66,7 @@ fn classify(cluster: &Cluster, table: &[Value]) -> (Routes, Vec<IpNet>) {
             continue;
         };
         match address("gateway").filter(|_| route["dev"] == cluster.bridge()) {
-            Some(via) => own.extend((route["metric"] == METRIC).then_some((net.addr(), via))),
+            Some(via) => own.extend((route["metric"] == ROUTE_METRIC).then_some((net.addr(), via))),
             None if net.prefix_len() < SHORTEST_PREFIX => {}
             // The cluster's pod subnet already overrides its part of a wider network.
             None if net.contains(&pod_subnet) => {
@@ -100,7 +100,7 @@ mod tests {
             pod("node-250", "10.32.0.4", "Running", "True"),
             pod("node-1", "fd00::5", "Running", "True"),
         ];
-        let routes = wanted(&Cluster { dual_stack: true, ..Cluster::default() }, &pods);
+        let routes = wanted_routes(&Cluster { dual_stack: true, ..Cluster::default() }, &pods);
         assert_eq!(json!(routes), json!({"10.32.0.2": "172.30.0.12", "fd00::5": "fd63:6f78:7300::b"}));
     }
 
@@ -111,10 +111,10 @@ mod tests {
             json!({"dst": "172.30.0.0/24", "dev": "cox0"}),
             json!({"dst": "10.244.0.0/15", "dev": "tun0"}),
             json!({"dst": "10.244.0.0/16", "dev": "cox0", "gateway": "172.30.0.11"}),
-            json!({"dst": "10.32.0.2", "dev": "cox0", "gateway": "172.30.0.12", "metric": METRIC}),
-            json!({"dst": "10.32.0.3", "dev": "cox1", "gateway": "172.30.1.11", "metric": METRIC}),
+            json!({"dst": "10.32.0.2", "dev": "cox0", "gateway": "172.30.0.12", "metric": ROUTE_METRIC}),
+            json!({"dst": "10.32.0.3", "dev": "cox1", "gateway": "172.30.1.11", "metric": ROUTE_METRIC}),
         ];
         let expected = json!([{"10.32.0.2": "172.30.0.12"}, ["172.30.0.0/24", "10.245.0.0/16", "10.32.0.3/32"]]);
-        assert_eq!(json!(classify(&Cluster::default(), &table)), expected);
+        assert_eq!(json!(partition_routes(&Cluster::default(), &table)), expected);
     }
 }

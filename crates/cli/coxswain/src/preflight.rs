@@ -26,22 +26,23 @@ const PROGRAMS: [(&str, &str); 8] = [
 
 /// Fails with a list of everything that would keep the cluster from starting. `nodes` need not be saved yet.
 pub fn check(cluster: &Cluster, nodes: &NodeSettings) -> anyhow::Result<()> {
-    let mut problems = binaries(cluster);
+    let mut problems = missing_binaries(cluster);
     if cluster.has_nodes() {
         problems.extend(
-            [prerequisites(), kernel(&cluster.dir), host_files(cluster, nodes), published_ports(cluster)].concat(),
+            [prerequisites(), kernel_problems(&cluster.dir), host_files(cluster, nodes), port_problems(cluster)]
+                .concat(),
         );
-        problems.extend(cluster.dual_stack.then(ipv6).flatten());
+        problems.extend(cluster.dual_stack.then(ipv6_problem).flatten());
     }
-    report(&problems)
+    fail_on_problems(&problems)
 }
 
-fn report(problems: &[String]) -> anyhow::Result<()> {
+fn fail_on_problems(problems: &[String]) -> anyhow::Result<()> {
     ensure!(problems.is_empty(), "preflight checks failed:\n  - {}", problems.join("\n  - "));
     Ok(())
 }
 
-fn binaries(cluster: &Cluster) -> Vec<String> {
+fn missing_binaries(cluster: &Cluster) -> Vec<String> {
     let mut own = Vec::from_iter(units::all(cluster).into_iter().map(|unit| unit.program));
     own.extend(cluster.has_nodes().then(|| cluster.bin.join("pause")));
     own.retain(|program| program.starts_with(&cluster.bin) && !program.is_file());
@@ -62,8 +63,8 @@ fn prerequisites() -> Vec<String> {
     problems.extend(
         missing.iter().map(|(program, package)| format!("{program} is missing: install the package {package}")),
     );
-    if host_setup::cni::find().is_none() {
-        let (plugins, dirs) = (host_setup::cni::REQUIRED.join(", "), host_setup::cni::STANDARD_DIRS.join(", "));
+    if host_setup::cni::find_plugin_dir().is_none() {
+        let (plugins, dirs) = (host_setup::cni::REQUIRED_PLUGINS.join(", "), host_setup::cni::STANDARD_DIRS.join(", "));
         problems.push(format!(
             "the CNI plugins ({plugins}) are in none of {dirs}: install the package containernetworking-plugins"
         ));
@@ -71,7 +72,7 @@ fn prerequisites() -> Vec<String> {
     problems
 }
 
-fn kernel(dir: &Path) -> Vec<String> {
+fn kernel_problems(dir: &Path) -> Vec<String> {
     let mut problems = Vec::new();
     if !host::is_root() {
         return problems;
@@ -98,7 +99,7 @@ fn kernel(dir: &Path) -> Vec<String> {
     problems
 }
 
-fn ipv6() -> Option<String> {
+fn ipv6_problem() -> Option<String> {
     if !Path::new(network::IPV6_SETTINGS).exists() {
         return Some("the kernel has no IPv6: enable it, or create a cluster without --dual-stack".to_owned());
     }
@@ -125,19 +126,19 @@ fn host_files(cluster: &Cluster, nodes: &NodeSettings) -> Vec<String> {
     sources.chain(inside).collect()
 }
 
-fn published_ports(cluster: &Cluster) -> Vec<String> {
+fn port_problems(cluster: &Cluster) -> Vec<String> {
     let stopped =
-        cluster.nodes().into_iter().filter(|node| unit::running(cluster, &node.unit("port-forward")).is_none());
-    let ports = stopped.flat_map(|node| forward::published(cluster, &node));
-    ports.filter_map(|port| Some(unavailable(port.host, port.protocol)? + ", or choose another --port")).collect()
+        cluster.nodes().into_iter().filter(|node| unit::running(cluster, &node.unit_name("port-forward")).is_none());
+    let ports = stopped.flat_map(|node| forward::published_ports(cluster, &node));
+    ports.filter_map(|port| Some(bind_problem(port.host, port.protocol)? + ", or choose another --port")).collect()
 }
 
 /// Fails if the host cannot listen on a port.
 pub fn check_port(port: &Port) -> anyhow::Result<()> {
-    unavailable(port.host, port.protocol).map_or(Ok(()), |problem| bail!("{problem}, or choose another port"))
+    bind_problem(port.host, port.protocol).map_or(Ok(()), |problem| bail!("{problem}, or choose another port"))
 }
 
-fn unavailable(address: SocketAddr, protocol: Protocol) -> Option<String> {
+fn bind_problem(address: SocketAddr, protocol: Protocol) -> Option<String> {
     let error = match protocol {
         Protocol::Tcp => TcpListener::bind(address).err()?,
         Protocol::Udp => UdpSocket::bind(address).err()?,
@@ -157,15 +158,15 @@ pub fn check_control_plane_ports(cluster: &Cluster) -> anyhow::Result<()> {
     let tcp = ports.all_mut().map(|port| *port).chain(ADDON_PORTS).map(|port| (port, Protocol::Tcp));
     let taken = tcp
         .chain([(53, Protocol::Udp)])
-        .filter_map(|(port, protocol)| unavailable((cluster.address(), port).into(), protocol));
-    report(&Vec::from_iter(taken.map(|problem| problem + ", or bind it to a specific address")))
+        .filter_map(|(port, protocol)| bind_problem((cluster.address(), port).into(), protocol));
+    fail_on_problems(&Vec::from_iter(taken.map(|problem| problem + ", or bind it to a specific address")))
 }
 
 /// Checks an existing cluster's subnets against routes that the host has gained since the cluster was created.
 pub fn check_routes(cluster: &Cluster) -> anyhow::Result<()> {
     let routes = network::foreign_routes(cluster)?;
     for own in [cluster.subnet(), cluster.pod_cidr()] {
-        match subnets::overlap(own, &routes) {
+        match subnets::find_overlap(own, &routes) {
             Some(UsedNetwork { net, by }) if own.contains(net) => {
                 bail!("the cluster's subnet {own} overlaps {net} ({by}); remove that network, or create a new cluster")
             }

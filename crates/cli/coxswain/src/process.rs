@@ -14,11 +14,11 @@ pub fn reap(pid: i32) {
 
 /// The start time of a running process, which distinguishes it from a later one with the same PID.
 pub fn start_time(pid: i32) -> Option<String> {
-    start_of(&fs::read_to_string(format!("/proc/{pid}/stat")).ok()?)
+    parse_start_time(&fs::read_to_string(format!("/proc/{pid}/stat")).ok()?)
 }
 
 /// Reads field 22 of `/proc/PID/stat`. A zombie counts as running while another thread keeps its sockets open.
-fn start_of(stat: &str) -> Option<String> {
+fn parse_start_time(stat: &str) -> Option<String> {
     let fields: Vec<&str> = stat.rsplit_once(')')?.1.split_whitespace().collect();
     let (state, threads, start) = (fields.first()?, fields.get(17)?, fields.get(19)?);
     let ended = matches!(*state, "Z" | "X") && threads.parse().is_ok_and(|threads: u32| threads <= 1);
@@ -42,7 +42,7 @@ pub fn socket_inodes(pid: i32) -> BTreeSet<String> {
 
 #[cfg(test)]
 mod tests {
-    use super::start_of;
+    use super::parse_start_time;
 
     fn stat(state: &str, threads: u32) -> String {
         format!("7 (a) b) {state} 1 7 7 0 -1 0 0 0 0 0 0 0 0 0 20 0 {threads} 0 4711 0 0")
@@ -50,11 +50,11 @@ mod tests {
 
     #[test]
     fn a_process_has_ended_with_its_last_thread() {
-        let began = |state, threads| start_of(&stat(state, threads));
+        let began = |state, threads| parse_start_time(&stat(state, threads));
         assert_eq!(began("S", 3).as_deref(), Some("4711"));
         assert_eq!(began("Z", 2).as_deref(), Some("4711"), "another thread holds the sockets");
         assert_eq!(began("Z", 1), None);
         assert_eq!(began("X", 0), None);
-        assert_eq!(start_of("7 (cut"), None);
+        assert_eq!(parse_start_time("7 (cut"), None);
     }
 }

@@ -9,14 +9,14 @@ use crate::cluster::{Cluster, Node};
 use crate::config::Port;
 use crate::{container_nat, down, forward, preflight, process, unit, units};
 
-const DEADLINE: Duration = Duration::from_secs(15);
-const POLL: Duration = Duration::from_millis(100);
+const RELOAD_TIMEOUT: Duration = Duration::from_secs(15);
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Publishes the ports that are not published yet. The caller holds the cluster's lock.
 pub fn add(cluster: &Cluster, ports: &[Port]) -> anyhow::Result<Cluster> {
     let mut all = cluster.settings.ports.clone();
     all.extend(ports.iter().filter(|port| !cluster.settings.ports.contains(port)).cloned());
-    set(cluster, all)
+    set_ports(cluster, all)
 }
 
 /// Stops publishing host ports, on every address and protocol. The caller holds the cluster's lock.
@@ -24,14 +24,14 @@ pub fn remove(cluster: &Cluster, host_ports: &[u16]) -> anyhow::Result<Cluster> 
     let mut all = cluster.settings.ports.clone();
     for number in host_ports {
         let is_published = all.iter().any(|port| port.host.port() == *number);
-        ensure!(is_published, "host port {number} is not published; see `{}`", cluster.command("port list"));
+        ensure!(is_published, "host port {number} is not published; see `{}`", cluster.command_hint("port list"));
     }
     all.retain(|port| !host_ports.contains(&port.host.port()));
-    set(cluster, all)
+    set_ports(cluster, all)
 }
 
 /// Saves and applies a list of ports, and returns the new record. If that fails, it restores the earlier ports.
-pub fn set(previous: &Cluster, ports: Vec<Port>) -> anyhow::Result<Cluster> {
+pub fn set_ports(previous: &Cluster, ports: Vec<Port>) -> anyhow::Result<Cluster> {
     let (mut cluster, name) = (previous.clone(), &previous.name);
     ensure!(cluster.has_nodes(), "cluster {name} is control-plane-only, so it has no ports to publish");
     ensure!(!cluster.is_legacy(), "cluster {name} is from an earlier release; stop it and start it again");
@@ -41,24 +41,26 @@ pub fn set(previous: &Cluster, ports: Vec<Port>) -> anyhow::Result<Cluster> {
         cluster.find_node(&port.node)?;
         preflight::check_port(port)?;
     }
-    apply(previous, &cluster).inspect_err(|_| {
-        apply(&cluster, previous).unwrap_or_else(|error| eprintln!("warning: failed to restore the ports: {error:#}"));
+    apply_port_changes(previous, &cluster).inspect_err(|_| {
+        apply_port_changes(&cluster, previous)
+            .unwrap_or_else(|error| eprintln!("warning: failed to restore the ports: {error:#}"));
     })?;
     Ok(cluster)
 }
 
-fn apply(before: &Cluster, after: &Cluster) -> anyhow::Result<()> {
+fn apply_port_changes(before: &Cluster, after: &Cluster) -> anyhow::Result<()> {
     after.save()?;
-    for node in after.nodes().iter().filter(|node| unit::running(after, &node.unit("init")).is_some()) {
-        if forward::published(before, node) != forward::published(after, node) {
-            reload(before, after, node).with_context(|| format!("failed to change the ports of {}", node.name))?;
+    for node in after.nodes().iter().filter(|node| unit::running(after, &node.unit_name("init")).is_some()) {
+        if forward::published_ports(before, node) != forward::published_ports(after, node) {
+            reload_forwarder(before, after, node)
+                .with_context(|| format!("failed to change the ports of {}", node.name))?;
         }
     }
     container_nat::update(&before.settings.ports, after)
 }
 
 /// Makes a node's forwarder reload the record, and waits until it has the right sockets.
-fn reload(before: &Cluster, after: &Cluster, node: &Node) -> anyhow::Result<()> {
+fn reload_forwarder(before: &Cluster, after: &Cluster, node: &Node) -> anyhow::Result<()> {
     let (forwarder, started) = (units::forwarder(after, node), Instant::now());
     if !forward::is_needed(after, node) {
         down::stop_units(after, |name| name == forwarder.name);
@@ -67,19 +69,23 @@ fn reload(before: &Cluster, after: &Cluster, node: &Node) -> anyhow::Result<()> 
     if let Some(pid) = unit::running(after, &forwarder.name) {
         process::signal(pid, Signal::SIGHUP);
     }
-    let wanted = forward::published(after, node);
+    let wanted = forward::published_ports(after, node);
     let is_settled = |port: &&Port| {
         let same =
             wanted.iter().filter(|other| (other.protocol, other.host.port()) == (port.protocol, port.host.port()));
-        unit::listeners(after, &forwarder.name, port.protocol, port.host.port()) == same.count()
+        unit::count_listeners(after, &forwarder.name, port.protocol, port.host.port()) == same.count()
     };
     loop {
-        std::thread::sleep(POLL);
+        std::thread::sleep(POLL_INTERVAL);
         // The forwarder of an earlier release exits on SIGHUP.
-        forwarder.ensure(after)?;
-        if forward::published(before, node).iter().chain(&wanted).all(is_settled) {
+        forwarder.ensure_running(after)?;
+        if forward::published_ports(before, node).iter().chain(&wanted).all(is_settled) {
             return Ok(());
         }
-        ensure!(started.elapsed() < DEADLINE, "see `{}`", after.command(&format!("logs {}", forwarder.name)));
+        ensure!(
+            started.elapsed() < RELOAD_TIMEOUT,
+            "see `{}`",
+            after.command_hint(&format!("logs {}", forwarder.name))
+        );
     }
 }

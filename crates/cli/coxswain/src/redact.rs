@@ -41,7 +41,7 @@ impl Redactor {
     pub fn new(secrets: &[Vec<u8>]) -> anyhow::Result<Self> {
         let mut values = BTreeSet::new();
         let documents = secrets.iter().filter_map(|secret| serde_json::from_slice::<Value>(secret).ok());
-        let nested = Vec::from_iter(documents.flat_map(|document| strings(&document)));
+        let nested = Vec::from_iter(documents.flat_map(|document| secret_strings(&document)));
         for secret in secrets.iter().chain(&nested).filter(|secret| secret.len() >= MIN_VALUE_BYTES) {
             values.insert(BASE64_STANDARD.encode(secret));
             for line in str::from_utf8(secret).unwrap_or_default().lines().map(str::trim) {
@@ -54,7 +54,7 @@ impl Redactor {
         Ok(Self { values, patterns: PATTERNS.into_iter().map(Regex::new).collect::<Result<_, _>>()? })
     }
 
-    fn line(&self, line: &str) -> String {
+    fn redact_line(&self, line: &str) -> String {
         // All searches read the original, because a mask in the middle of a match would hide it from the next.
         let mut ranges = Vec::from_iter(self.values.find_iter(line).map(|found| (found.start(), found.end())));
         for found in self.patterns.iter().flat_map(|pattern| pattern.captures_iter(line)) {
@@ -77,8 +77,8 @@ impl Redactor {
         let mut key_lines = 0;
         for line in input.split(b'\n') {
             let line = String::from_utf8_lossy(&line?).into_owned();
-            let boundary = is_key_boundary(&line);
-            let masked = if boundary || key_lines > 0 { MASK.to_owned() } else { self.line(&line) };
+            let boundary = is_pem_key_boundary(&line);
+            let masked = if boundary || key_lines > 0 { MASK.to_owned() } else { self.redact_line(&line) };
             key_lines = match boundary {
                 true if line.rfind("-----BEGIN") > line.rfind("-----END") => MAX_KEY_LINES,
                 true => 0,
@@ -90,32 +90,32 @@ impl Redactor {
     }
 
     /// Redacts every string in a JSON value.
-    pub fn json(&self, value: &mut Value) {
+    pub fn redact_json(&self, value: &mut Value) {
         match value {
-            Value::String(text) if is_key_boundary(text) => *text = MASK.to_owned(),
-            Value::String(text) => *text = self.line(text),
-            Value::Array(items) => items.iter_mut().for_each(|item| self.json(item)),
-            Value::Object(fields) => fields.values_mut().for_each(|field| self.json(field)),
+            Value::String(text) if is_pem_key_boundary(text) => *text = MASK.to_owned(),
+            Value::String(text) => *text = self.redact_line(text),
+            Value::Array(items) => items.iter_mut().for_each(|item| self.redact_json(item)),
+            Value::Object(fields) => fields.values_mut().for_each(|field| self.redact_json(field)),
             _ => {}
         }
     }
 }
 
 /// The strings in a JSON value, and the password in each `auth` field, which is `USER:PASSWORD` in base64.
-fn strings(value: &Value) -> Vec<Vec<u8>> {
+fn secret_strings(value: &Value) -> Vec<Vec<u8>> {
     match value {
         Value::String(text) => vec![text.clone().into_bytes()],
-        Value::Array(items) => items.iter().flat_map(strings).collect(),
+        Value::Array(items) => items.iter().flat_map(secret_strings).collect(),
         Value::Object(fields) => {
             let auth = value["auth"].as_str().and_then(|auth| BASE64_STANDARD.decode(auth).ok()).unwrap_or_default();
             let password = auth.splitn(2, |byte| *byte == b':').nth(1).map(<[u8]>::to_vec);
-            fields.values().flat_map(strings).chain(password).collect()
+            fields.values().flat_map(secret_strings).chain(password).collect()
         }
         _ => Vec::new(),
     }
 }
 
-fn is_key_boundary(text: &str) -> bool {
+fn is_pem_key_boundary(text: &str) -> bool {
     text.contains("PRIVATE KEY") && text.contains("-----")
 }
 

@@ -6,7 +6,7 @@ use std::path::PathBuf;
 
 use anyhow::{Context as _, ensure};
 use base64::prelude::{BASE64_STANDARD, Engine as _};
-use host_setup::registry_syntax::{self as syntax, loopback, quote};
+use host_setup::registry_syntax::{self as syntax, loopback_address, quote};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
@@ -114,7 +114,7 @@ pub(crate) fn auth_toml(registries: &Registries) -> String {
 /// The registries, mirrors and proxies on the host's loopback interface, which nodes reach through a forwarder.
 pub(crate) fn loopback_endpoints(registries: &Registries, proxy: &Proxy) -> BTreeSet<SocketAddr> {
     let mirrors = registries.values().flat_map(|registry| &registry.mirrors);
-    registries.keys().chain(mirrors).chain(proxy.urls()).filter_map(|url| loopback(url)).collect()
+    registries.keys().chain(mirrors).chain(proxy.urls()).filter_map(|url| loopback_address(url)).collect()
 }
 
 #[cfg(test)]
@@ -154,8 +154,8 @@ mod tests {
 
     #[test]
     fn only_loopback_endpoints_are_forwarded() {
-        let found =
-            ["localhost:5001", "socks5://127.0.0.1:1080", "https://a.example"].map(|url| Some(loopback(url)?.port()));
+        let found = ["localhost:5001", "socks5://127.0.0.1:1080", "https://a.example"]
+            .map(|url| Some(loopback_address(url)?.port()));
         assert_eq!(found, [Some(5001), Some(1080), None]);
     }
 }

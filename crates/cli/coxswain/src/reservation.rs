@@ -25,13 +25,13 @@ impl Default for Reservations {
 }
 
 impl Reservations {
-    fn link(&self, index: u8) -> PathBuf {
+    fn link_path(&self, index: u8) -> PathBuf {
         self.0.join(index.to_string())
     }
 
     /// The directory of the cluster that has this index. A link to a deleted cluster is ignored.
     pub fn owner(&self, index: u8) -> Option<PathBuf> {
-        let dir = self.link(index).canonicalize().ok()?;
+        let dir = self.link_path(index).canonicalize().ok()?;
         // A cluster with an unreadable record may still be running.
         let is_free = Cluster::load(&dir).is_ok_and(|found| !found.is_some_and(|c| c.has_nodes() && c.index == index));
         (!is_free).then_some(dir)
@@ -64,11 +64,11 @@ impl Reservations {
     }
 
     /// Reserves the index for the cluster in `dir`. Returns false if another cluster has it.
-    pub fn take(&self, index: u8, dir: &Path) -> anyhow::Result<bool> {
+    pub fn reserve_index(&self, index: u8, dir: &Path) -> anyhow::Result<bool> {
         if let Some(owner) = self.owner(index) {
             return Ok(owner == dir);
         }
-        let link = self.link(index);
+        let link = self.link_path(index);
         let _ = fs::remove_file(&link);
         let linked = fs::create_dir_all(&self.0).and_then(|()| symlink(dir, &link));
         linked.map(|()| true).with_context(|| format!("failed to create {}", link.display()))
@@ -76,7 +76,7 @@ impl Reservations {
 
     /// Reserves an existing cluster's index. Fails if another cluster has it, for example the original of a copy.
     pub fn reserve_existing(&self, cluster: &Cluster) -> anyhow::Result<()> {
-        if self.take(cluster.index, &cluster.dir)? {
+        if self.reserve_index(cluster.index, &cluster.dir)? {
             return Ok(());
         }
         let (own, other) = (cluster.dir.display(), self.owner(cluster.index).unwrap_or_default());
@@ -85,7 +85,7 @@ impl Reservations {
     }
 
     pub fn release(&self, cluster: &Cluster) {
-        let link = self.link(cluster.index);
+        let link = self.link_path(cluster.index);
         if fs::read_link(&link).is_ok_and(|target| target == cluster.dir || self.owner(cluster.index).is_none()) {
             let _ = fs::remove_file(&link);
         }
@@ -110,14 +110,14 @@ mod tests {
             cluster
         };
         let (a, b) = (cluster("a", 0), cluster("b", 0));
-        assert!(reservations.take(0, &a.dir).expect("taken"));
-        assert!(reservations.take(0, &a.dir).expect("its own already"));
-        assert!(!reservations.take(0, &b.dir).expect("looked at"));
+        assert!(reservations.reserve_index(0, &a.dir).expect("taken"));
+        assert!(reservations.reserve_index(0, &a.dir).expect("its own already"));
+        assert!(!reservations.reserve_index(0, &b.dir).expect("looked at"));
         let refusal = reservations.reserve_existing(&b).expect_err("a has it").to_string();
         assert!(refusal.contains(&a.dir.display().to_string()), "{refusal}");
         let moved = a.dir.with_file_name("moved");
         fs::rename(&a.dir, &moved).and_then(|()| symlink(&moved, &a.dir)).expect("moved and linked");
-        assert!(reservations.take(0, &moved).expect("still its own"));
+        assert!(reservations.reserve_index(0, &moved).expect("still its own"));
         fs::remove_dir_all(&moved).expect("wiped by hand");
         reservations.reserve_existing(&b).expect("nobody has it");
         reservations.release(&b);

@@ -55,7 +55,7 @@ pub fn check_key(cluster: &Cluster) -> anyhow::Result<()> {
         "{} is missing, and a new key would not decrypt this cluster's Secrets; restore it from a backup, or delete the \
          cluster with `{}`",
         settings.encryption_config.display(),
-        cluster.command("down --wipe")
+        cluster.command_hint("down --wipe")
     );
     Ok(())
 }
@@ -75,7 +75,7 @@ pub fn write_policies(cluster: &Cluster) -> anyhow::Result<()> {
     for (name, text) in POLICIES {
         let path = settings.policy_dir.join(name);
         if !path.try_exists()? {
-            files::write(&path, text, files::PUBLIC)?;
+            files::write(&path, text, files::PUBLIC_MODE)?;
         }
     }
     files::private_dir(&cluster.dir.join(AUDIT_DIR))

@@ -16,7 +16,7 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use crate::cluster::{Cluster, Node};
 use crate::steps::Progress;
 use crate::{cleanup, namespaces, unit, units};
-use plan::Phase;
+use plan::ShutdownPhase;
 
 /// Stops every container on nodes whose kubelets have exited. `grace_seconds` replaces each pod's grace period.
 ///
@@ -39,7 +39,7 @@ pub fn stop_pods(
     {
         progress.warn(format!("failed to remove pods from their Services: {error:#}"));
     }
-    for phase in [Phase::Regular, Phase::Critical] {
+    for phase in [ShutdownPhase::Regular, ShutdownPhase::Critical] {
         let stop = |node: &Node| {
             let stopped = ensure_runtime(cluster, node).and_then(|()| {
                 namespaces::in_network(&node.netns, || runtime::stop_pods(node, &pods, phase, grace_seconds, progress))
@@ -85,12 +85,12 @@ fn mark_not_ready(cluster: &Cluster, pods: &[Pod]) -> anyhow::Result<()> {
 
 /// Restarts a crashed containerd, whose containers are still running.
 fn ensure_runtime(cluster: &Cluster, node: &Node) -> anyhow::Result<()> {
-    let listens = || UnixStream::connect(node.socket()).is_ok();
+    let listens = || UnixStream::connect(node.containerd_socket()).is_ok();
     if listens() {
         return Ok(());
     }
     let containerd = units::containerd(cluster, node);
-    containerd.ensure(cluster)?;
+    containerd.ensure_running(cluster)?;
     containerd.wait(cluster, runtime::LIST_DEADLINE, listens)
 }
 

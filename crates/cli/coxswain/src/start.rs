@@ -14,10 +14,10 @@ use crate::unit::{self, START_DEADLINE, Unit};
 use crate::{addons, data_dir, deferred, images, migrate, network, preflight, readiness, security, units};
 
 /// This file exists from the first step until the last, so it remains if `up` is interrupted.
-const UNFINISHED: &str = "run/starting";
+const STARTING_MARKER_FILE: &str = "run/starting";
 
 /// The additions that `hack/up` makes to a cluster.
-pub struct Development<'a> {
+pub struct DevOptions<'a> {
     /// Builds the test images in the given directory.
     pub build_images: &'a dyn Fn(&Path) -> anyhow::Result<()>,
     /// Whether nodes pull those images in place of the real ones.
@@ -28,26 +28,26 @@ pub struct Development<'a> {
 
 /// Whether the last `up` ran all of its steps, and none of its writes is deferred.
 pub(crate) fn has_finished(cluster: &Cluster) -> bool {
-    !cluster.dir.join(UNFINISHED).exists() && !deferred::is_pending(cluster)
+    !cluster.dir.join(STARTING_MARKER_FILE).exists() && !deferred::is_pending(cluster)
 }
 
 /// Starts the whole cluster and waits until it is ready.
-pub fn cluster(cluster: &mut Cluster, development: Option<&Development<'_>>) -> anyhow::Result<()> {
+pub fn start_cluster(cluster: &mut Cluster, development: Option<&DevOptions<'_>>) -> anyhow::Result<()> {
     let mut steps = Steps::new(if cluster.has_nodes() { 10 } else { 5 });
-    data_dir::create_private(cluster)?;
-    host_setup::files::write(&cluster.dir.join(UNFINISHED), "", host_setup::files::PUBLIC)?;
-    steps.step("create certificates", cluster, &[], || certificates(cluster))?;
+    data_dir::create_private_dirs(cluster)?;
+    host_setup::files::write(&cluster.dir.join(STARTING_MARKER_FILE), "", host_setup::files::PUBLIC_MODE)?;
+    steps.step("create certificates", cluster, &[], || ensure_certificates(cluster))?;
     if cluster.has_nodes() {
         with_nodes(&mut steps, cluster, development)?;
     } else {
-        control_plane(&mut steps, cluster)?;
+        start_control_plane(&mut steps, cluster)?;
         let daemons = units::addons(cluster);
         steps.step("wait for the controllers", cluster, &["kube-controller-manager".to_owned()], || {
             ensure_all(cluster, &daemons)?;
-            readiness::controllers(cluster)
+            readiness::wait_for_controllers(cluster)
         })?;
     }
-    host_setup::files::remove(cluster.dir.join(UNFINISHED))?;
+    host_setup::files::remove(cluster.dir.join(STARTING_MARKER_FILE))?;
     let (name, seconds) = (&cluster.name, steps.elapsed().as_secs_f64());
     eprintln!("\nCluster {name} is ready after {seconds:.1} s. Its data and logs are in {}.", cluster.dir.display());
     if cluster.has_nodes() && !cluster.has(BuiltIn::Podnet) {
@@ -59,7 +59,7 @@ pub fn cluster(cluster: &mut Cluster, development: Option<&Development<'_>>) -> 
     Ok(())
 }
 
-fn with_nodes(steps: &mut Steps, cluster: &mut Cluster, development: Option<&Development<'_>>) -> anyhow::Result<()> {
+fn with_nodes(steps: &mut Steps, cluster: &mut Cluster, development: Option<&DevOptions<'_>>) -> anyhow::Result<()> {
     let name = if development.is_some() { "build the test images" } else { "build the sandbox image" };
     steps.step(name, cluster, &[], || match development {
         Some(development) => (development.build_images)(&cluster.dir.join("images")),
@@ -69,30 +69,30 @@ fn with_nodes(steps: &mut Steps, cluster: &mut Cluster, development: Option<&Dev
         network::ensure_bridge(cluster)?;
         if unit::any_running(cluster) { Ok(()) } else { preflight::check_control_plane_ports(cluster) }
     })?;
-    control_plane(steps, cluster)?;
+    start_control_plane(steps, cluster)?;
     migrate::run(cluster)?;
     steps.step_with_progress("apply the add-ons", cluster, &[], |progress| {
         images::build_dns(cluster)?;
-        deferred::clear(cluster)?;
+        deferred::clear_pending(cluster)?;
         match deferred::write_or_defer(cluster, "the add-ons", |api| addons::apply_built_ins(api, cluster))? {
             Some(warning) => progress.warn(warning),
-            None => addons::apply_extra(cluster, development.map(|development| development.addons))?,
+            None => addons::apply_extra_manifests(cluster, development.map(|development| development.addons))?,
         }
         ensure_all(cluster, &units::addons(cluster))
     })?;
-    nodes(steps, cluster, &cluster.nodes())?;
+    start_nodes(steps, cluster, &cluster.nodes())?;
     steps.step("wait for DNS", cluster, &["kube-dns".to_owned()], || {
         // The remaining steps wait for objects whose creation admission control may have refused.
         if deferred::is_pending(cluster) {
-            return readiness::dns_server(cluster);
+            return readiness::wait_for_dns_server(cluster);
         }
-        readiness::dns(cluster)?;
-        readiness::controllers(cluster)
+        readiness::wait_for_dns(cluster)?;
+        readiness::wait_for_controllers(cluster)
     })
 }
 
 /// Creates the certificates and kubeconfigs that are missing, and renews those that are due.
-pub fn certificates(cluster: &Cluster) -> anyhow::Result<()> {
+pub fn ensure_certificates(cluster: &Cluster) -> anyhow::Result<()> {
     certs::ensure_all(&cluster.cert_dirs(), &cluster.pki_layout(), Timestamp::now()).map(drop)
 }
 
@@ -101,10 +101,10 @@ fn names(units: &[Unit]) -> Vec<String> {
 }
 
 fn ensure_all(cluster: &Cluster, units: &[Unit]) -> anyhow::Result<()> {
-    units.iter().try_for_each(|unit| unit.ensure(cluster).map(drop))
+    units.iter().try_for_each(|unit| unit.ensure_running(cluster).map(drop))
 }
 
-fn control_plane(steps: &mut Steps, cluster: &Cluster) -> anyhow::Result<()> {
+fn start_control_plane(steps: &mut Steps, cluster: &Cluster) -> anyhow::Result<()> {
     let listening =
         |(unit, port): (&Unit, u16)| unit.wait(cluster, START_DEADLINE, || unit::listens(cluster, &unit.name, port));
     let (ports, mut stores, apiserver) = (cluster.ports(), units::stores(cluster), units::apiserver(cluster));
@@ -119,7 +119,7 @@ fn control_plane(steps: &mut Steps, cluster: &Cluster) -> anyhow::Result<()> {
     })?;
     steps.step("start kube-apiserver", cluster, std::slice::from_ref(&apiserver.name), || {
         security::write_policies(cluster)?;
-        apiserver.ensure(cluster)?;
+        apiserver.ensure_running(cluster)?;
         listening((&apiserver, ports.apiserver))?;
         let api = cluster.api()?;
         apiserver.wait(cluster, START_DEADLINE, || api.get("/readyz").is_ok())
@@ -132,20 +132,20 @@ fn control_plane(steps: &mut Steps, cluster: &Cluster) -> anyhow::Result<()> {
 }
 
 /// Starts nodes and waits until they are Ready, in two steps. The control plane must be running.
-pub fn nodes(steps: &mut Steps, cluster: &Cluster, nodes: &[Node]) -> anyhow::Result<()> {
-    let of_all = |component: &str| Vec::from_iter(nodes.iter().map(|node| node.unit(component)));
-    let booted = Vec::from_iter(nodes.iter().filter(|node| unit::running(cluster, &node.unit("init")).is_none()));
+pub fn start_nodes(steps: &mut Steps, cluster: &Cluster, nodes: &[Node]) -> anyhow::Result<()> {
+    let of_all = |component: &str| Vec::from_iter(nodes.iter().map(|node| node.unit_name(component)));
+    let booted = Vec::from_iter(nodes.iter().filter(|node| unit::running(cluster, &node.unit_name("init")).is_none()));
     let started = Timestamp::now();
     steps.step("start the nodes", cluster, &of_all("containerd"), || {
-        data_dir::create_private(cluster)?;
+        data_dir::create_private_dirs(cluster)?;
         for node in nodes {
             network::ensure_node(cluster, node)?;
             node_config::write(cluster, node)?;
-            ensure_all(cluster, &units::node_base(cluster, node))?;
+            ensure_all(cluster, &units::node_runtime_units(cluster, node))?;
         }
         nodes.iter().try_for_each(|node| {
             let runtime = units::containerd(cluster, node);
-            runtime.wait(cluster, START_DEADLINE, || UnixStream::connect(node.socket()).is_ok())?;
+            runtime.wait(cluster, START_DEADLINE, || UnixStream::connect(node.containerd_socket()).is_ok())?;
             images::sync(cluster, node)?;
             ensure_all(cluster, &units::node_daemons(cluster, node))
         })
@@ -155,11 +155,11 @@ pub fn nodes(steps: &mut Steps, cluster: &Cluster, nodes: &[Node]) -> anyhow::Re
     let (pressures, _) = steps.step_with_progress(name, cluster, &logs, |progress| {
         let wait = |node: &Node| {
             let name = &node.name;
-            let pressures = match readiness::node(cluster, node, booted.contains(&node).then_some(started))? {
+            let pressures = match readiness::wait_for_node(cluster, node, booted.contains(&node).then_some(started))? {
                 Ok(pressures) => pressures,
                 Err(refused) => {
                     progress.warn(format!("{name} cannot become Ready until admission accepts its writes: {refused}"));
-                    deferred::mark(cluster)?;
+                    deferred::mark_pending(cluster)?;
                     return Ok(Vec::new());
                 }
             };

@@ -64,13 +64,13 @@ fn component_names(cluster: &Cluster) -> Vec<String> {
 impl Status {
     pub fn of(cluster: &Cluster) -> Self {
         let is_running = unit::any_running(cluster);
-        let crashed = if is_running { unit::crashed(cluster) } else { Vec::new() };
+        let crashed = if is_running { unit::crashed_units(cluster) } else { Vec::new() };
         let path = if cluster.has_nodes() { "/api/v1/nodes" } else { "/api/v1/nodes?limit=1" };
         let objects = unit::running(cluster, "kube-apiserver").and_then(|_| cluster.api().ok()?.list(path).ok());
         let nodes = Vec::from_iter(cluster.nodes().into_iter().map(|node| {
             let object = objects.iter().flatten().find(|object| object["metadata"]["name"] == node.name);
             let state = match object {
-                _ if !is_running || !cluster.pid_file(&node.unit("kubelet")).exists() => "Stopped",
+                _ if !is_running || !cluster.pid_file(&node.unit_name("kubelet")).exists() => "Stopped",
                 Some(object) if host_setup::rest::has_condition(object, "Ready") => "Ready",
                 Some(_) => "NotReady",
                 None => "Unknown",
@@ -93,7 +93,7 @@ impl Status {
                 (true, false) => State::Degraded,
             },
             dir: cluster.dir.clone(),
-            server: cluster.server(),
+            server: cluster.api_server_url(),
             kubeconfig: cluster.kubeconfig(),
             kubernetes_version: cluster.kubernetes_version().to_string(),
             has_unfinished_upgrade,

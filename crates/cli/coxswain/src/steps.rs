@@ -90,7 +90,7 @@ impl Steps {
             }
             Err(source) => {
                 eprintln!("{prefix} FAIL {name:<44} {seconds:>6.2} s");
-                if crate::interrupt::check().is_ok() {
+                if crate::interrupt::fail_if_interrupted().is_ok() {
                     show_logs(cluster, &suspect_units(cluster, units));
                 }
                 Err(source.context(format!("failed to {name}")))
@@ -115,14 +115,14 @@ fn with_heartbeat<T>(line: &str, work: impl FnOnce() -> T) -> T {
 
 /// Chooses the logs to show: the step's crashed daemons, or else any crashed daemon, or else all of the step's.
 fn suspect_units(cluster: &Cluster, units: &[String]) -> Vec<String> {
-    let crashed = unit::crashed(cluster);
+    let crashed = unit::crashed_units(cluster);
     let own = Vec::from_iter(units.iter().filter(|unit| crashed.contains(unit)).cloned());
     [own, crashed].into_iter().find(|found| !found.is_empty()).unwrap_or_else(|| units.to_vec())
 }
 
 fn show_logs(cluster: &Cluster, units: &[String]) {
     for unit in units {
-        let tail = unit::tail(cluster, unit);
+        let tail = unit::log_tail(cluster, unit);
         if !tail.is_empty() {
             eprintln!("\n--- {} (last lines)\n{tail}", cluster.log(unit).display());
         }

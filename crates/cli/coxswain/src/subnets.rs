@@ -16,7 +16,7 @@ pub struct UsedNetwork {
 }
 
 /// Finds a network in use that shares addresses with `net`.
-pub fn overlap(net: Ipv4Net, used: &[UsedNetwork]) -> Option<&UsedNetwork> {
+pub fn find_overlap(net: Ipv4Net, used: &[UsedNetwork]) -> Option<&UsedNetwork> {
     used.iter().find(|other| other.net.contains(&net) || net.contains(&other.net))
 }
 
@@ -27,24 +27,24 @@ pub fn assign(cluster: &mut Cluster, mut used: Vec<UsedNetwork>) -> anyhow::Resu
     let nodes = (cluster.index..64).map(|n| net(172, 30, n, 24));
     let nodes = nodes.chain((160..224).map(|n| net(192, 168, n, 24))).chain((0..64).map(|n| net(198, 19, n, 24)));
     let pods = (cluster.index..64).map(|n| net(10, 244 - n, 0, 16)).chain((64..128).map(|n| net(100, n, 0, 16)));
-    let node_subnet = choose("node", cluster.node_subnet, nodes, &used)?;
+    let node_subnet = choose_subnet("node", cluster.node_subnet, nodes, &used)?;
     used.push(UsedNetwork { net: node_subnet, by: "the node subnet".to_owned() });
-    cluster.pod_subnet = Some(choose("pod", cluster.pod_subnet, pods, &used)?);
+    cluster.pod_subnet = Some(choose_subnet("pod", cluster.pod_subnet, pods, &used)?);
     cluster.node_subnet = Some(node_subnet);
     Ok(())
 }
 
-fn choose(
+fn choose_subnet(
     name: &str,
     given: Option<Ipv4Net>,
     mut candidates: impl Iterator<Item = Ipv4Net>,
     used: &[UsedNetwork],
 ) -> anyhow::Result<Ipv4Net> {
     let Some(given) = given else {
-        let free = candidates.find(|net| overlap(*net, used).is_none());
+        let free = candidates.find(|net| find_overlap(*net, used).is_none());
         return free.with_context(|| format!("every default {name} subnet is in use; pass a free --{name}-subnet"));
     };
-    if let Some(UsedNetwork { net, by }) = overlap(given, used) {
+    if let Some(UsedNetwork { net, by }) = find_overlap(given, used) {
         bail!("the {name} subnet {given} overlaps {net} ({by}); choose another --{name}-subnet, or omit it");
     }
     Ok(given)

@@ -11,13 +11,13 @@ use anyhow::Context as _;
 use nix::sys::signal::Signal;
 use nix::sys::wait::{WaitPidFlag, waitpid};
 
-use crate::cluster::{Cluster, RECORD};
+use crate::cluster::{Cluster, RECORD_FILE};
 use crate::{addons, deferred, process, unit, units};
 
-const INTERVAL: Duration = Duration::from_secs(1);
+const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 const MAX_DELAY: Duration = Duration::from_secs(30);
 /// A daemon that crashes this long after its last restart is restarted without delay.
-const STABLE: Duration = Duration::from_secs(60);
+const BACKOFF_RESET_AFTER: Duration = Duration::from_secs(60);
 const MAX_LOG_BYTES: u64 = 64 << 20;
 
 /// The last restart of a unit, and the delay before the next one.
@@ -29,8 +29,8 @@ struct Backoff {
 
 /// Returns the new back-off if a crashed unit is due for a restart.
 fn next_restart(last: Option<Backoff>, now: Instant) -> Option<Backoff> {
-    match last.filter(|last| now - last.at < STABLE) {
-        None => Some(Backoff { at: now, delay: INTERVAL }),
+    match last.filter(|last| now - last.at < BACKOFF_RESET_AFTER) {
+        None => Some(Backoff { at: now, delay: CHECK_INTERVAL }),
         Some(last) => (now - last.at >= last.delay).then(|| Backoff { at: now, delay: MAX_DELAY.min(2 * last.delay) }),
     }
 }
@@ -44,14 +44,14 @@ fn log(message: &str) {
 /// Supervises until the process is stopped or the cluster's directory is deleted.
 pub(crate) fn run(cluster: &Cluster) {
     if cluster.has_nodes() {
-        addons::watch(cluster, log);
-        deferred::watch(cluster, log);
+        addons::spawn_reconcilers(cluster, log);
+        deferred::spawn_retry_thread(cluster, log);
     }
     let (mut backoffs, mut processes) = (HashMap::new(), HashMap::new());
-    while !matches!(cluster.dir.join(RECORD).try_exists(), Ok(false)) {
+    while !matches!(cluster.dir.join(RECORD_FILE).try_exists(), Ok(false)) {
         while waitpid(None, Some(WaitPidFlag::WNOHANG)).is_ok_and(|status| status.pid().is_some()) {}
         let mut has_crashed = false;
-        for name in unit::recorded(cluster).into_iter().filter(|name| name != unit::SUPERVISOR) {
+        for name in unit::units_with_pid_file(cluster).into_iter().filter(|name| name != unit::SUPERVISOR) {
             rotate_log(cluster, &name)
                 .unwrap_or_else(|error| log(&format!("failed to rotate the {name} log: {error}")));
             match unit::running(cluster, &name).and_then(|pid| Some((pid, process::start_time(pid)?))) {
@@ -62,7 +62,7 @@ pub(crate) fn run(cluster: &Cluster) {
         if has_crashed && let Err(error) = restart(cluster, &mut backoffs) {
             log(&format!("failed to restart crashed components: {error:#}"));
         }
-        std::thread::sleep(INTERVAL);
+        std::thread::sleep(CHECK_INTERVAL);
     }
     // Without the directory, no command could stop these processes any more.
     for (pid, start) in processes.into_values() {
@@ -76,11 +76,11 @@ pub(crate) fn run(cluster: &Cluster) {
 fn restart(cluster: &Cluster, backoffs: &mut HashMap<String, Backoff>) -> anyhow::Result<()> {
     let Some(_lock) = Cluster::try_lock(&cluster.dir)? else { return Ok(()) };
     let cluster = Cluster::load(&cluster.dir)?.context("the cluster was deleted")?;
-    let crashed = unit::crashed(&cluster);
+    let crashed = unit::crashed_units(&cluster);
     for unit in units::all(&cluster).iter().filter(|unit| crashed.contains(&unit.name)) {
         let Some(backoff) = next_restart(backoffs.get(&unit.name).copied(), Instant::now()) else { continue };
         backoffs.insert(unit.name.clone(), backoff);
-        match unit.ensure(&cluster) {
+        match unit.ensure_running(&cluster) {
             Ok(_) => log(&format!("{} exited and was restarted", unit.name)),
             Err(error) => log(&format!("{} exited and could not be restarted: {error:#}", unit.name)),
         }

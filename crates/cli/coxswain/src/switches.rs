@@ -8,14 +8,14 @@ use features::Version;
 use host_setup::files;
 use host_setup::ingress::DEFAULT_IMAGE;
 
-pub const NO_PROXY: &str = "kube-proxy.disabled";
-pub const DNS_PODS: &str = "kube-dns.pods";
-pub const INGRESS: &str = "ingress.enabled";
-pub const INGRESS_IMAGE: &str = "ingress.image";
-pub const LOAD_BALANCER: &str = "load-balancer.enabled";
+pub const PROXY_DISABLED_FILE: &str = "kube-proxy.disabled";
+pub const DNS_PODS_FILE: &str = "kube-dns.pods";
+pub const INGRESS_ENABLED_FILE: &str = "ingress.enabled";
+pub const INGRESS_IMAGE_FILE: &str = "ingress.image";
+pub const LOAD_BALANCER_FILE: &str = "load-balancer.enabled";
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Switches {
+pub struct AddonSwitches {
     /// Whether nodes run without kube-proxy.
     pub no_proxy: bool,
     /// Whether cluster DNS runs as pods.
@@ -30,7 +30,7 @@ pub struct Switches {
 
 /// The values that the user asked for. `None` keeps the saved value.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Requested {
+pub struct RequestedSwitches {
     pub no_proxy: Option<bool>,
     pub dns_pods: Option<bool>,
     pub ingress: Option<bool>,
@@ -41,32 +41,32 @@ pub struct Requested {
     pub kubernetes_version: Option<Version>,
 }
 
-impl Switches {
+impl AddonSwitches {
     pub fn load(dir: &Path) -> Self {
         Self {
-            no_proxy: dir.join(NO_PROXY).exists(),
-            dns_pods: dir.join(DNS_PODS).exists(),
-            ingress: dir.join(INGRESS).exists(),
-            ingress_image: files::text(dir.join(INGRESS_IMAGE)).ok().map(|image| image.trim().to_owned()),
-            load_balancer: dir.join(LOAD_BALANCER).exists(),
+            no_proxy: dir.join(PROXY_DISABLED_FILE).exists(),
+            dns_pods: dir.join(DNS_PODS_FILE).exists(),
+            ingress: dir.join(INGRESS_ENABLED_FILE).exists(),
+            ingress_image: files::text(dir.join(INGRESS_IMAGE_FILE)).ok().map(|image| image.trim().to_owned()),
+            load_balancer: dir.join(LOAD_BALANCER_FILE).exists(),
         }
     }
 
     pub fn save(&self, dir: &Path) -> anyhow::Result<()> {
         let flags = [
-            (NO_PROXY, self.no_proxy),
-            (DNS_PODS, self.dns_pods),
-            (INGRESS, self.ingress),
-            (LOAD_BALANCER, self.load_balancer),
+            (PROXY_DISABLED_FILE, self.no_proxy),
+            (DNS_PODS_FILE, self.dns_pods),
+            (INGRESS_ENABLED_FILE, self.ingress),
+            (LOAD_BALANCER_FILE, self.load_balancer),
         ];
         let flags = flags.into_iter().map(|(name, is_on)| (name, is_on.then_some("")));
-        flags.chain([(INGRESS_IMAGE, self.ingress_image.as_deref())]).try_for_each(|(name, text)| match text {
-            Some(text) => files::write(&dir.join(name), text, files::PUBLIC),
+        flags.chain([(INGRESS_IMAGE_FILE, self.ingress_image.as_deref())]).try_for_each(|(name, text)| match text {
+            Some(text) => files::write(&dir.join(name), text, files::PUBLIC_MODE),
             None => files::remove(dir.join(name)),
         })
     }
 
-    pub fn with(self, requested: &Requested) -> Self {
+    pub fn with(self, requested: &RequestedSwitches) -> Self {
         let image = requested.ingress_image.clone().or(self.ingress_image);
         Self {
             no_proxy: requested.no_proxy.unwrap_or(self.no_proxy),

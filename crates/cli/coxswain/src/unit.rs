@@ -17,17 +17,17 @@ use nix::unistd::setsid;
 
 use crate::cluster::{Cluster, Node};
 use crate::config::{NodeSettings, Protocol};
-use crate::node_layout::READY;
+use crate::node_layout::READY_FILE;
 use crate::process::{self, reap, signal, start_time};
 use crate::{namespaces, node_cgroup, node_programs};
 
 pub(crate) const SUPERVISOR: &str = "supervisor";
 /// The interval at which commands check a condition that they wait for.
-pub const POLL: Duration = Duration::from_millis(10);
+pub const POLL_INTERVAL: Duration = Duration::from_millis(10);
 /// How long a daemon may take to start.
 pub(crate) const START_DEADLINE: Duration = Duration::from_secs(120);
 /// The number of log lines that are shown when a daemon fails.
-const LOG_TAIL: usize = 15;
+const LOG_TAIL_LINES: usize = 15;
 
 #[derive(Clone, Debug)]
 pub enum Namespaces {
@@ -83,12 +83,12 @@ impl Unit {
     }
 
     /// Starts the daemon unless it is running. Returns true if it was started.
-    pub fn ensure(&self, cluster: &Cluster) -> anyhow::Result<bool> {
+    pub fn ensure_running(&self, cluster: &Cluster) -> anyhow::Result<bool> {
         if running(cluster, &self.name).is_some() {
             return Ok(false);
         }
         let pid = self.spawn(cluster).with_context(|| format!("failed to start {}", self.program.display()))?;
-        let record = format!("{pid} {} {}", start_time(pid).unwrap_or_default(), boot_stamp(cluster));
+        let record = format!("{pid} {} {}", start_time(pid).unwrap_or_default(), boot_identity(cluster));
         // The PID file needs no fsync, because it is ignored after a reboot.
         let (file, draft) = (cluster.pid_file(&self.name), cluster.pid_file(&self.name).with_extension("new"));
         let written = fs::write(&draft, record).and_then(|()| fs::rename(&draft, &file));
@@ -96,10 +96,10 @@ impl Unit {
             .inspect_err(|_| signal(pid, Signal::SIGKILL))
             .with_context(|| format!("failed to write {}", file.display()))?;
         if matches!(self.namespaces, Namespaces::NodeInit(_)) {
-            self.wait(cluster, START_DEADLINE, || has_root(pid))?;
+            self.wait(cluster, START_DEADLINE, || is_rootfs_ready(pid))?;
         }
-        if !node_cgroup::contains(pid) {
-            crate::cleanup::leave_session(cluster, pid);
+        if !node_cgroup::is_node_daemon(pid) {
+            crate::cleanup::detach_from_session(cluster, pid);
         }
         Ok(true)
     }
@@ -146,7 +146,7 @@ impl Unit {
     pub fn wait(&self, cluster: &Cluster, deadline: Duration, ready: impl Fn() -> bool) -> anyhow::Result<()> {
         let started = Instant::now();
         loop {
-            crate::interrupt::check()?;
+            crate::interrupt::fail_if_interrupted()?;
             // Another process may answer in place of a daemon that exited, so check before and after.
             let answers = running(cluster, &self.name).is_some() && ready();
             ensure!(running(cluster, &self.name).is_some(), "{} exited", self.name);
@@ -154,13 +154,13 @@ impl Unit {
                 return Ok(());
             }
             ensure!(started.elapsed() <= deadline, "{} was not ready within {} s", self.name, deadline.as_secs());
-            std::thread::sleep(POLL);
+            std::thread::sleep(POLL_INTERVAL);
         }
     }
 }
 
 /// Identifies the boot and the directory, so that PID files are ignored after a reboot and in a copy of the cluster.
-fn boot_stamp(cluster: &Cluster) -> String {
+fn boot_identity(cluster: &Cluster) -> String {
     let boot = fs::read_to_string("/proc/sys/kernel/random/boot_id").unwrap_or_default();
     format!("{}:{}", boot.trim(), cluster.dir.join("run").metadata().map_or(0, |dir| dir.ino()))
 }
@@ -172,37 +172,37 @@ pub fn running(cluster: &Cluster, unit: &str) -> Option<i32> {
     let (pid, start): (i32, &str) = (fields.next()?.parse().ok()?, fields.next()?);
     reap(pid);
     // PID files of format version 1 do not record the boot.
-    let is_current = fields.next().is_none_or(|recorded| recorded == boot_stamp(cluster));
+    let is_current = fields.next().is_none_or(|recorded| recorded == boot_identity(cluster));
     (is_current && start_time(pid).as_deref() == Some(start)).then_some(pid)
 }
 
 /// The host PID of a node's init process. Fails if the node is stopped.
 pub(crate) fn init_pid(cluster: &Cluster, node: &Node) -> anyhow::Result<i32> {
-    let pid = running(cluster, &node.unit("init")).filter(|pid| has_root(*pid));
-    pid.with_context(|| format!("{} is not running; start it with `{}`", node.name, cluster.command("up")))
+    let pid = running(cluster, &node.unit_name("init")).filter(|pid| is_rootfs_ready(*pid));
+    pid.with_context(|| format!("{} is not running; start it with `{}`", node.name, cluster.command_hint("up")))
 }
 
 /// Whether an init process has finished assembling its root.
-fn has_root(pid: i32) -> bool {
-    Path::new(&format!("/proc/{pid}/root{READY}")).exists()
+fn is_rootfs_ready(pid: i32) -> bool {
+    Path::new(&format!("/proc/{pid}/root{READY_FILE}")).exists()
 }
 
 pub(crate) fn any_running(cluster: &Cluster) -> bool {
-    recorded(cluster).iter().any(|unit| running(cluster, unit).is_some())
+    units_with_pid_file(cluster).iter().any(|unit| running(cluster, unit).is_some())
 }
 
 /// The units that exited without being stopped.
-pub(crate) fn crashed(cluster: &Cluster) -> Vec<String> {
-    recorded(cluster).into_iter().filter(|unit| running(cluster, unit).is_none()).collect()
+pub(crate) fn crashed_units(cluster: &Cluster) -> Vec<String> {
+    units_with_pid_file(cluster).into_iter().filter(|unit| running(cluster, unit).is_none()).collect()
 }
 
 /// Whether a unit, and not another process on the host, listens on a TCP port.
 pub fn listens(cluster: &Cluster, unit: &str, port: u16) -> bool {
-    listeners(cluster, unit, Protocol::Tcp, port) > 0
+    count_listeners(cluster, unit, Protocol::Tcp, port) > 0
 }
 
 /// The number of sockets with which a unit listens on a port.
-pub(crate) fn listeners(cluster: &Cluster, unit: &str, protocol: Protocol, port: u16) -> usize {
+pub(crate) fn count_listeners(cluster: &Cluster, unit: &str, protocol: Protocol, port: u16) -> usize {
     // The kernel's codes for a listening and for an unconnected socket.
     let listening = if protocol == Protocol::Tcp { "0A" } else { "07" };
     let Some(pid) = running(cluster, unit) else { return 0 };
@@ -224,13 +224,13 @@ pub fn stop(cluster: &Cluster, units: &[String], deadline: Duration) {
     }
     let started = Instant::now();
     while !alive().is_empty() && started.elapsed() < deadline {
-        std::thread::sleep(POLL);
+        std::thread::sleep(POLL_INTERVAL);
     }
     for (_, pid) in alive() {
         signal(pid, Signal::SIGKILL);
     }
     while !alive().is_empty() {
-        std::thread::sleep(POLL);
+        std::thread::sleep(POLL_INTERVAL);
     }
     for unit in units {
         let _ = fs::remove_file(cluster.pid_file(unit));
@@ -238,7 +238,7 @@ pub fn stop(cluster: &Cluster, units: &[String], deadline: Duration) {
 }
 
 /// The units that have a pid file, alive or not.
-pub fn recorded(cluster: &Cluster) -> Vec<String> {
+pub fn units_with_pid_file(cluster: &Cluster) -> Vec<String> {
     let Ok(entries) = fs::read_dir(cluster.dir.join("run")) else { return Vec::new() };
     let name = |entry: fs::DirEntry| entry.file_name().to_string_lossy().strip_suffix(".pid").map(ToOwned::to_owned);
     let mut units: Vec<String> = entries.flatten().filter_map(name).collect();
@@ -246,8 +246,8 @@ pub fn recorded(cluster: &Cluster) -> Vec<String> {
     units
 }
 
-pub fn tail(cluster: &Cluster, unit: &str) -> String {
+pub fn log_tail(cluster: &Cluster, unit: &str) -> String {
     let text = fs::read_to_string(cluster.log(unit)).unwrap_or_default();
     let lines: Vec<&str> = text.lines().collect();
-    lines[lines.len().saturating_sub(LOG_TAIL)..].join("\n")
+    lines[lines.len().saturating_sub(LOG_TAIL_LINES)..].join("\n")
 }

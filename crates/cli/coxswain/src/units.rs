@@ -8,7 +8,7 @@ mod golden;
 use features::Version;
 use host_setup::daemon_flags;
 
-use crate::cluster::{Cluster, DOMAIN, Node, REGISTRY, Store};
+use crate::cluster::{Cluster, DOMAIN, Node, Store, TEST_REGISTRY};
 use crate::config::BuiltIn;
 use crate::host::which;
 use crate::node_layout::{CNI_CONF, CNI_STATE, KUBELET};
@@ -32,17 +32,17 @@ fn no_proxy(cluster: &Cluster) -> String {
 }
 
 fn node_unit(cluster: &Cluster, node: &Node, name: &str) -> Unit {
-    Unit::new(node.unit(name), cluster.bin.join(name)).in_namespaces(Namespaces::Node(node.clone()))
+    Unit::new(node.unit_name(name), cluster.bin.join(name)).in_namespaces(Namespaces::Node(node.clone()))
 }
 
 /// Adds the cluster's Kubernetes version. Version 1.36 is the daemons' default, and needs no flag.
-fn versioned(cluster: &Cluster, unit: Unit) -> Unit {
+fn with_emulated_version(cluster: &Cluster, unit: Unit) -> Unit {
     let version = cluster.kubernetes_version();
     if version == Version::default() { unit } else { unit.flag("emulated-version", version.to_string()) }
 }
 
 /// A unit that runs an internal subcommand of `coxswain`.
-fn own_unit(cluster: &Cluster, name: &str, subcommand: &str) -> Unit {
+fn subcommand_unit(cluster: &Cluster, name: &str, subcommand: &str) -> Unit {
     Unit::new(name, cluster.bin.join("coxswain")).arg(subcommand).flag("dir", &cluster.dir)
 }
 
@@ -52,14 +52,14 @@ pub fn all(cluster: &Cluster) -> Vec<Unit> {
     all.extend([apiserver(cluster), controller_manager(cluster), scheduler(cluster)]);
     all.extend(addons(cluster));
     for node in cluster.nodes() {
-        all.extend(node_base(cluster, &node).into_iter().chain(node_daemons(cluster, &node)));
+        all.extend(node_runtime_units(cluster, &node).into_iter().chain(node_daemons(cluster, &node)));
     }
     all
 }
 
 /// The process that restarts the other units.
 pub(crate) fn supervisor(cluster: &Cluster) -> Unit {
-    own_unit(cluster, SUPERVISOR, "internal-supervise")
+    subcommand_unit(cluster, SUPERVISOR, "internal-supervise")
 }
 
 /// The units that run on the host beside the control plane.
@@ -73,16 +73,16 @@ pub fn addons(cluster: &Cluster) -> Vec<Unit> {
 }
 
 /// The units of a node that must run before its kubelet, in start order.
-pub(crate) fn node_base(cluster: &Cluster, node: &Node) -> Vec<Unit> {
-    let init = own_unit(cluster, &node.unit("init"), "internal-init").arg(&node.name);
+pub(crate) fn node_runtime_units(cluster: &Cluster, node: &Node) -> Vec<Unit> {
+    let init = subcommand_unit(cluster, &node.unit_name("init"), "internal-init").arg(&node.name);
     let mut all = vec![init.in_namespaces(Namespaces::NodeInit(node.clone())), containerd(cluster, node)];
     all.extend(forward::is_needed(cluster, node).then(|| forwarder(cluster, node)));
-    all.extend(cluster.test_registry.then(|| registry(cluster, node)));
+    all.extend(cluster.test_registry.then(|| test_registry_unit(cluster, node)));
     all
 }
 
 pub(crate) fn forwarder(cluster: &Cluster, node: &Node) -> Unit {
-    own_unit(cluster, &node.unit("port-forward"), "internal-forward").arg(&node.name)
+    subcommand_unit(cluster, &node.unit_name("port-forward"), "internal-forward").arg(&node.name)
 }
 
 /// The Kubernetes daemons of a node.
@@ -121,17 +121,17 @@ pub fn apiserver(cluster: &Cluster) -> Unit {
     let (urls, security) = (store_urls(cluster), security::settings(cluster));
     let flags =
         cluster.flags().apiserver(cluster.ports().apiserver, daemon_flags::Store::Own(&urls), security.as_ref());
-    versioned(cluster, host_unit(cluster, "kube-apiserver")).flags(flags)
+    with_emulated_version(cluster, host_unit(cluster, "kube-apiserver")).flags(flags)
 }
 
 pub(crate) fn controller_manager(cluster: &Cluster) -> Unit {
-    versioned(cluster, host_unit(cluster, "kube-controller-manager"))
+    with_emulated_version(cluster, host_unit(cluster, "kube-controller-manager"))
         .flags(cluster.flags().controller_manager())
         .flag("secure-port", cluster.ports().controller_manager.to_string())
 }
 
 pub fn scheduler(cluster: &Cluster) -> Unit {
-    versioned(cluster, host_unit(cluster, "kube-scheduler"))
+    with_emulated_version(cluster, host_unit(cluster, "kube-scheduler"))
         .flags(cluster.flags().scheduler())
         .flag("secure-port", cluster.ports().scheduler.to_string())
         .flag("record-decisions-dir", cluster.dir.join("decisions"))
@@ -148,7 +148,8 @@ pub fn metrics(cluster: &Cluster) -> Unit {
 pub fn containerd(cluster: &Cluster, node: &Node) -> Unit {
     let own = runtime_dir(node).map(|dir| dir.join("containerd"));
     let program = own.or_else(|| which("containerd")).unwrap_or_else(|| "/usr/bin/containerd".into());
-    let unit = Unit::new(node.unit("containerd"), program).arg("--config").arg(node.dir.join("containerd/config.toml"));
+    let unit =
+        Unit::new(node.unit_name("containerd"), program).arg("--config").arg(node.dir.join("containerd/config.toml"));
     Unit { env: proxy_variables(cluster), ..unit.in_namespaces(Namespaces::Node(node.clone())) }
 }
 
@@ -163,13 +164,13 @@ fn proxy_variables(cluster: &Cluster) -> Vec<(String, String)> {
 }
 
 pub fn kubelet(cluster: &Cluster, node: &Node) -> Unit {
-    versioned(cluster, node_unit(cluster, node, "kubelet"))
+    with_emulated_version(cluster, node_unit(cluster, node, "kubelet"))
         .flags(cluster.flags().kubelet(&node.name, &cluster.node_ips(node), &node.dir.join("kubelet.yaml")))
         .flag("root-dir", KUBELET.path)
 }
 
 pub fn proxy(cluster: &Cluster, node: &Node) -> Unit {
-    let unit = versioned(cluster, node_unit(cluster, node, "kube-proxy"))
+    let unit = with_emulated_version(cluster, node_unit(cluster, node, "kube-proxy"))
         .flags(cluster.flags().proxy(&node.name, node.address.into()));
     match std::env::var_os("COXSWAIN_PROXY_MODE") {
         Some(mode) => unit.flag("proxy-mode", mode),
@@ -186,15 +187,15 @@ pub fn podnet(cluster: &Cluster, node: &Node) -> Unit {
 
 /// Announces the addresses of LoadBalancer Services under another CNI plugin.
 fn load_balancer(cluster: &Cluster, node: &Node) -> Unit {
-    let unit = Unit { name: node.unit("kube-load-balancer"), ..node_unit(cluster, node, "kube-podnet") };
+    let unit = Unit { name: node.unit_name("kube-load-balancer"), ..node_unit(cluster, node, "kube-podnet") };
     unit.flags(cluster.flags().load_balancer(&node.name, node.address.into()))
 }
 
 /// Serves the images built by `hack/images` on the node's loopback.
-pub fn registry(cluster: &Cluster, node: &Node) -> Unit {
+pub fn test_registry_unit(cluster: &Cluster, node: &Node) -> Unit {
     Unit::new(format!("{}.registry", node.name), cluster.bin.join("xtask"))
         .arg("registry")
         .flag("dir", cluster.dir.join("images/oci"))
-        .flag("listen", REGISTRY)
+        .flag("listen", TEST_REGISTRY)
         .in_namespaces(Namespaces::Network(node.netns.clone()))
 }

@@ -10,8 +10,8 @@ use crate::cluster::{Cluster, Store, format};
 use crate::config::{BuiltIn, Config, File, Mount, NodeSettings, Proxy, UpArgs};
 use crate::ports::Ports;
 use crate::reservation::Reservations;
-pub use crate::start::Development;
-use crate::switches::{Requested, Switches};
+pub use crate::start::DevOptions;
+use crate::switches::{AddonSwitches, RequestedSwitches};
 use crate::{
     addons, data_dir, deferred, down, host, interrupt, names, network, preflight, publish, security, start, unit,
     units, volumes,
@@ -19,13 +19,13 @@ use crate::{
 
 /// The settings that are saved beside the cluster's record.
 struct Extras {
-    switches: Switches,
+    switches: AddonSwitches,
     nodes: NodeSettings,
 }
 
 impl Extras {
     fn load(dir: &Path) -> anyhow::Result<Self> {
-        Ok(Self { switches: Switches::load(dir), nodes: NodeSettings::load(dir)? })
+        Ok(Self { switches: AddonSwitches::load(dir), nodes: NodeSettings::load(dir)? })
     }
 
     fn save(&self, dir: &Path) -> anyhow::Result<()> {
@@ -36,10 +36,10 @@ impl Extras {
 /// Creates or resumes the selected cluster, and returns when it is ready.
 ///
 /// If this fails, a new cluster is deleted, and a cluster that was stopped is stopped again with its old settings.
-pub fn run(selector: &Selector, flags: &UpArgs, development: Option<&Development<'_>>) -> anyhow::Result<Cluster> {
-    let requested = &flags.switches();
+pub fn run(selector: &Selector, flags: &UpArgs, development: Option<&DevOptions<'_>>) -> anyhow::Result<Cluster> {
+    let requested = &flags.requested_switches();
     let mut file = flags.config.as_deref().map(File::read).transpose()?;
-    let selector = &select(selector, file.as_ref())?;
+    let selector = &select_cluster(selector, file.as_ref())?;
     let dir = selector.directory()?;
     let lock = Cluster::load(&dir)?.map(|_| Cluster::lock(&dir)).transpose()?;
     let previous = Cluster::load(&dir)?;
@@ -54,14 +54,15 @@ pub fn run(selector: &Selector, flags: &UpArgs, development: Option<&Development
     let kubeadm_security = requested.kubeadm_security.or(file.as_ref().and_then(|file| file.switches.kubeadm_security));
     let in_file = |file: &File| file.switches.kubernetes_version.or(file.image_version.filter(|_| previous.is_none()));
     let version = requested.kubernetes_version.or(file.as_ref().and_then(in_file));
-    let mut cluster = plan(previous.as_ref(), &name(selector, &dir), &dir, config, kubeadm_security, version)?;
+    let mut cluster =
+        desired_cluster(previous.as_ref(), &cluster_name(selector, &dir), &dir, config, kubeadm_security, version)?;
     if selector.name.is_none() && file.iter().flat_map(|file| &file.name).any(|name| *name != cluster.name) {
         eprintln!("warning: cannot honor name: the cluster in {} is named {}", dir.display(), cluster.name);
     }
-    let extras = &plan_extras(&cluster, previous.as_ref(), requested, file)?;
-    let is_kind_volumes = |mount: &Mount| mount.target == Path::new(volumes::KIND_VOLUMES);
+    let extras = &desired_extra_settings(&cluster, previous.as_ref(), requested, file)?;
+    let is_kind_volumes = |mount: &Mount| mount.target == Path::new(volumes::KIND_VOLUMES_DIR);
     if previous.is_none() && volumes::kind_mounts(&cluster, &extras.nodes).any(is_kind_volumes) {
-        cluster.volumes = Some(volumes::KIND_VOLUMES.into());
+        cluster.volumes = Some(volumes::KIND_VOLUMES_DIR.into());
     }
     cluster.test_registry = development.is_some_and(|development| development.serve_images);
     if cluster.is_legacy() || !unit::any_running(&cluster) {
@@ -70,7 +71,7 @@ pub fn run(selector: &Selector, flags: &UpArgs, development: Option<&Development
     security::check_extra_args(&cluster)?;
     data_dir::check_path(&dir, cluster.has_nodes())?;
     preflight::check(&cluster, &extras.nodes)?;
-    let _lock = interrupt::catching(|| match &previous {
+    let _lock = interrupt::with_signal_handlers(|| match &previous {
         Some(previous) => resume(&mut cluster, previous, extras, development).map(|()| lock),
         None => create(&mut cluster, extras, development).map(Some),
     })?;
@@ -78,13 +79,13 @@ pub fn run(selector: &Selector, flags: &UpArgs, development: Option<&Development
     if flags.no_restart || cluster.is_legacy() {
         down::stop_units(&cluster, |name| name == unit::SUPERVISOR);
     } else {
-        units::supervisor(&cluster).ensure(&cluster)?;
+        units::supervisor(&cluster).ensure_running(&cluster)?;
     }
     Ok(cluster)
 }
 
 /// Selects the cluster that a kind config names, unless a flag selects one.
-fn select(selector: &Selector, file: Option<&File>) -> anyhow::Result<Selector> {
+fn select_cluster(selector: &Selector, file: Option<&File>) -> anyhow::Result<Selector> {
     let (Selector { name: None, dir: None }, Some(name)) = (selector, file.and_then(|file| file.name.as_ref())) else {
         return Ok(selector.clone());
     };
@@ -93,14 +94,14 @@ fn select(selector: &Selector, file: Option<&File>) -> anyhow::Result<Selector> 
 }
 
 /// Applies the file and then the flags to the saved extras, or to the defaults of a new cluster.
-fn plan_extras(
+fn desired_extra_settings(
     cluster: &Cluster,
     previous: Option<&Cluster>,
-    requested: &Requested,
+    requested: &RequestedSwitches,
     file: Option<File>,
 ) -> anyhow::Result<Extras> {
     let has_other_cni = !cluster.has(BuiltIn::Podnet);
-    let switches = Switches { dns_pods: has_other_cni, ..Switches::default() };
+    let switches = AddonSwitches { dns_pods: has_other_cni, ..AddonSwitches::default() };
     let mut extras = match previous {
         Some(_) => Extras::load(&cluster.dir)?,
         None => Extras { switches, nodes: NodeSettings::default() },
@@ -117,7 +118,7 @@ fn plan_extras(
     Ok(extras)
 }
 
-fn name(selector: &Selector, dir: &Path) -> String {
+fn cluster_name(selector: &Selector, dir: &Path) -> String {
     match selector {
         Selector { name: Some(name), .. } => name.clone(),
         Selector { dir: Some(_), .. } => names::name_for(dir),
@@ -126,7 +127,7 @@ fn name(selector: &Selector, dir: &Path) -> String {
 }
 
 /// Computes the record that `config` asks for. Fails if that would change something that is fixed at creation.
-fn plan(
+fn desired_cluster(
     previous: Option<&Cluster>,
     name: &str,
     dir: &Path,
@@ -140,7 +141,8 @@ fn plan(
     let dual_stack = config.dual_stack.take();
     // The other daemons must not be newer than the API server.
     let pinned = config.extra_args.get("kube-apiserver").and_then(|args| version_move::of_arguments(args));
-    let new_format = format::number(version.or(pinned).unwrap_or(Version::LATEST), kubeadm_security == Some(true))?;
+    let new_format =
+        format::format_version(version.or(pinned).unwrap_or(Version::LATEST), kubeadm_security == Some(true))?;
     let mut cluster = previous.cloned().unwrap_or_else(|| Cluster {
         version: Some(new_format),
         name: name.to_owned(),
@@ -165,11 +167,11 @@ fn plan(
         ("lower --hollow-nodes", hollow_nodes < cluster.hollow_nodes),
     ];
     if let Some((change, _)) = impossible.into_iter().find(|(_, is_requested)| *is_requested) {
-        let wipe = cluster.command("down --wipe");
+        let wipe = cluster.command_hint("down --wipe");
         bail!("cannot {change} of the existing cluster {name}; use another --name, or delete it with `{wipe}`");
     }
     if let Some(other) = version.filter(|version| *version != cluster.kubernetes_version()) {
-        let (current, upgrade) = (cluster.kubernetes_version(), cluster.command(&format!("upgrade {other}")));
+        let (current, upgrade) = (cluster.kubernetes_version(), cluster.command_hint(&format!("upgrade {other}")));
         bail!("cluster {name} is at Kubernetes {current}; start it with that version, then move it with `{upgrade}`");
     }
     if cluster.has_nodes() {
@@ -183,7 +185,7 @@ fn plan(
     ensure!(
         wanted >= current,
         "cluster {name} has {current} nodes; remove one with `{}`",
-        cluster.command("node remove NODE")
+        cluster.command_hint("node remove NODE")
     );
     (current..wanted).try_for_each(|_| cluster.add_node().map(drop))?;
     config.ports.iter().try_for_each(|port| cluster.find_node(&port.node).map(drop))?;
@@ -194,7 +196,7 @@ fn plan(
 fn create(
     cluster: &mut Cluster,
     extras: &Extras,
-    development: Option<&Development<'_>>,
+    development: Option<&DevOptions<'_>>,
 ) -> anyhow::Result<std::fs::File> {
     if let Ok(catalog) = Catalog::open() {
         catalog.check_unused(&cluster.name, &cluster.dir)?;
@@ -221,9 +223,9 @@ fn resume(
     cluster: &mut Cluster,
     previous: &Cluster,
     extras: &Extras,
-    development: Option<&Development<'_>>,
+    development: Option<&DevOptions<'_>>,
 ) -> anyhow::Result<()> {
-    data_dir::restrict(cluster)?;
+    data_dir::restrict_permissions(cluster)?;
     security::check_key(cluster)?;
     if cluster.has_nodes() {
         data_dir::check_store(cluster)?;
@@ -240,14 +242,14 @@ fn resume(
         check_live_change(previous, &saved, cluster, extras)?;
     }
     if is_running && !previous.is_legacy() {
-        return change_running(cluster, previous, extras, development);
+        return update_running_cluster(cluster, previous, extras, development);
     }
-    if is_running && unit::crashed(previous).is_empty() && cluster.nodes == previous.nodes {
+    if is_running && unit::crashed_units(previous).is_empty() && cluster.nodes == previous.nodes {
         eprintln!("Cluster {name} is running an earlier release. To upgrade it, stop it and start it again.");
         return Ok(());
     }
     // Leftover PID files mean a crash or a reboot, after which other state may need cleaning up too.
-    if previous.is_legacy() || !unit::recorded(previous).is_empty() {
+    if previous.is_legacy() || !unit::units_with_pid_file(previous).is_empty() {
         down::stop_gracefully(previous)?;
     }
     if cluster.has_nodes() {
@@ -269,38 +271,38 @@ fn check_live_change(previous: &Cluster, saved: &Extras, cluster: &Cluster, extr
     }
     let refusal = format!("cluster {} is running with other settings", previous.name);
     let is_same = settings == previous.settings && switches == saved.switches && extras.nodes == saved.nodes;
-    ensure!(is_same, "{refusal}; run `{}` first, which keeps its data", previous.command("down"));
+    ensure!(is_same, "{refusal}; run `{}` first, which keeps its data", previous.command_hint("down"));
     if let Some(dropped) = previous.settings.ports.iter().find(|port| !cluster.settings.ports.contains(port)) {
-        let [add, remove] = ["port add", "port remove"].map(|verb| previous.command(verb));
+        let [add, remove] = ["port add", "port remove"].map(|verb| previous.command_hint(verb));
         bail!("{refusal}, and would lose the port {dropped}; use `{add}` or `{remove}`");
     }
     Ok(())
 }
 
-fn change_running(
+fn update_running_cluster(
     cluster: &mut Cluster,
     previous: &Cluster,
     extras: &Extras,
-    development: Option<&Development<'_>>,
+    development: Option<&DevOptions<'_>>,
 ) -> anyhow::Result<()> {
     let mut previous = previous.clone();
     if cluster.settings.ports != previous.settings.ports {
         // New nodes get their ports when they start.
         let ports = cluster.settings.ports.iter().filter(|port| previous.find_node(&port.node).is_ok());
-        previous = publish::set(&previous, ports.cloned().collect())?;
+        previous = publish::set_ports(&previous, ports.cloned().collect())?;
     }
     let had_ingress = previous.has_ingress();
     extras.save(&cluster.dir)?;
     let changed = match start_missing(cluster, &previous, development) {
         Ok(false) if had_ingress || extras.switches.ingress => {
-            let warning = deferred::write_or_defer(cluster, "Traefik", |api| addons::ingress(api, cluster));
+            let warning = deferred::write_or_defer(cluster, "Traefik", |api| addons::sync_ingress(api, cluster));
             warning.map(|warning| warning.iter().for_each(|warning| eprintln!("warning: {warning}")))
         }
         completed => completed.map(drop),
     };
     // A refused --ingress must not fail the next start too.
     changed.inspect_err(|_| {
-        warn_on_failure(Switches { ingress: had_ingress, ..extras.switches.clone() }.save(&cluster.dir))
+        warn_on_failure(AddonSwitches { ingress: had_ingress, ..extras.switches.clone() }.save(&cluster.dir))
     })
 }
 
@@ -308,7 +310,7 @@ fn change_running(
 fn start_missing(
     cluster: &mut Cluster,
     previous: &Cluster,
-    development: Option<&Development<'_>>,
+    development: Option<&DevOptions<'_>>,
 ) -> anyhow::Result<bool> {
     let is_up = |name: &str| unit::running(previous, name).is_some();
     if cluster == previous && units::all(cluster).iter().all(|unit| is_up(&unit.name)) && start::has_finished(cluster) {
@@ -320,10 +322,10 @@ fn start_missing(
             || (name.ends_with(".registry") && !cluster.test_registry)
     });
     cluster.save()?;
-    start::cluster(cluster, development).map(|()| true)
+    start::start_cluster(cluster, development).map(|()| true)
 }
 
-fn cold_start(cluster: &mut Cluster, extras: &Extras, development: Option<&Development<'_>>) -> anyhow::Result<()> {
+fn cold_start(cluster: &mut Cluster, extras: &Extras, development: Option<&DevOptions<'_>>) -> anyhow::Result<()> {
     let mut held = Vec::new();
     if !cluster.has_nodes() {
         let (ports, sockets) = Ports::reserve(cluster.store.members(), cluster.free_ports.clone())?;
@@ -335,7 +337,7 @@ fn cold_start(cluster: &mut Cluster, extras: &Extras, development: Option<&Devel
     if let Err(error) = Catalog::open().and_then(|catalog| catalog.register(cluster)) {
         eprintln!("warning: `coxswain list` will not show this cluster, so select it with --dir: {error:#}");
     }
-    start::cluster(cluster, development)
+    start::start_cluster(cluster, development)
 }
 
 /// Prints a failed cleanup as a warning, so that it does not hide the error that made it necessary.
@@ -351,7 +353,7 @@ mod tests {
     use crate::cluster::FORMAT_VERSION;
 
     fn planned(previous: Option<&Cluster>, json: &str) -> Result<Cluster, String> {
-        plan(previous, "dev", "/d".as_ref(), serde_json::from_str(json).expect("valid"), None, None)
+        desired_cluster(previous, "dev", "/d".as_ref(), serde_json::from_str(json).expect("valid"), None, None)
             .map_err(|e| e.to_string())
     }
 
@@ -369,7 +371,7 @@ mod tests {
     #[test]
     fn kubeadm_security_is_fixed_at_creation() -> anyhow::Result<()> {
         let plan = |previous: Option<&Cluster>, flag| {
-            plan(previous, "dev", "/d".as_ref(), Config::default(), flag, Some(Version::V1_36))
+            desired_cluster(previous, "dev", "/d".as_ref(), Config::default(), flag, Some(Version::V1_36))
         };
         assert_eq!(plan(None, None)?.version, Some(FORMAT_VERSION));
         for is_on in [false, true] {
@@ -385,8 +387,9 @@ mod tests {
 
     #[test]
     fn a_new_cluster_gets_the_latest_version_and_keeps_it() -> anyhow::Result<()> {
-        let plan =
-            |previous: Option<&Cluster>, flag| plan(previous, "dev", "/d".as_ref(), Config::default(), None, flag);
+        let plan = |previous: Option<&Cluster>, flag| {
+            desired_cluster(previous, "dev", "/d".as_ref(), Config::default(), None, flag)
+        };
         assert_eq!(plan(None, None)?.kubernetes_version(), Version::LATEST);
         let pinned = planned(None, r#"{"extraArgs": {"kube-apiserver": ["--emulated-version=1.36"]}}"#);
         assert_eq!(pinned.map(|cluster| cluster.kubernetes_version()), Ok(Version::V1_36));

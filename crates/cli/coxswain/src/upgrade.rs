@@ -8,7 +8,7 @@ use std::fs;
 use anyhow::{Context as _, ensure};
 use features::Version;
 use jiff::Timestamp;
-use version_move::{Change, DAEMONS, Settings};
+use version_move::{DAEMONS, DaemonSettings, VersionChange};
 
 use crate::catalog::Selector;
 use crate::cluster::{Cluster, format};
@@ -39,35 +39,38 @@ pub fn run(selector: &Selector, args: &Args) -> anyhow::Result<Cluster> {
     let from = check_running(&cluster)?;
     let settings = settings(&cluster)?;
     settings.check_not_pinned()?;
-    let change = (from != args.version).then(|| Change::new(settings, from, args.version));
+    let change = (from != args.version).then(|| VersionChange::new(settings, from, args.version));
     if let Some(change) = &change {
-        change.check(&cluster.api()?)?.approve(args.yes || args.dry_run)?;
+        change.check(&cluster.api()?)?.confirm_if_risky(args.yes || args.dry_run)?;
     }
     let moved = at_version(&cluster, args.version)?;
-    if args.dry_run || moved == cluster && stale(&cluster).is_empty() {
+    if args.dry_run || moved == cluster && outdated_units(&cluster).is_empty() {
         return Ok(cluster);
     }
-    let result = interrupt::catching(|| switch(&moved, from, change.as_ref()));
+    let result = interrupt::with_signal_handlers(|| switch_version(&moved, from, change.as_ref()));
     if result.is_err() && change.is_some() {
         eprintln!("Returning to Kubernetes {from}.");
-        up::warn_on_failure(at_version(&cluster, from).and_then(|original| switch(&original, args.version, None)));
+        up::warn_on_failure(
+            at_version(&cluster, from).and_then(|original| switch_version(&original, args.version, None)),
+        );
     }
     result.map(|()| moved)
 }
 
 /// Whether a move was interrupted, so that some daemons run at another version than the record's.
 pub fn is_unfinished(cluster: &Cluster) -> bool {
-    !stale(cluster).is_empty() && settings(cluster).is_ok_and(|settings| settings.pinned().is_none())
+    !outdated_units(cluster).is_empty()
+        && settings(cluster).is_ok_and(|settings| settings.first_pinned_daemon().is_none())
 }
 
 fn at_version(cluster: &Cluster, version: Version) -> anyhow::Result<Cluster> {
-    Ok(Cluster { version: Some(format::number(version, cluster.has_kubeadm_security())?), ..cluster.clone() })
+    Ok(Cluster { version: Some(format::format_version(version, cluster.has_kubeadm_security())?), ..cluster.clone() })
 }
 
 /// Fails unless the cluster is running this release's programs. Returns the API server's version.
 fn check_running(cluster: &Cluster) -> anyhow::Result<Version> {
-    let (name, up) = (&cluster.name, cluster.command("up"));
-    let version = running_version(cluster, API_SERVER).filter(|_| unit::crashed(cluster).is_empty());
+    let (name, up) = (&cluster.name, cluster.command_hint("up"));
+    let version = running_version(cluster, API_SERVER).filter(|_| unit::crashed_units(cluster).is_empty());
     let version = version.with_context(|| format!("cluster {name} is not fully running; start it with `{up}`"))?;
     let bin = host::bin_dir()?;
     // The link to a program that has been replaced ends in "(deleted)".
@@ -80,18 +83,18 @@ fn check_running(cluster: &Cluster) -> anyhow::Result<Version> {
     ensure!(
         !cluster.is_legacy() && cluster.bin == bin && own.all(|unit| is_current(&unit)),
         "cluster {name} is running another release of Coxswain; run `{}` and `{up}` first",
-        cluster.command("down")
+        cluster.command_hint("down")
     );
     Ok(version)
 }
 
-fn settings(cluster: &Cluster) -> anyhow::Result<Settings> {
+fn settings(cluster: &Cluster) -> anyhow::Result<DaemonSettings> {
     let NodeSettings { nodes, kubelet_config } = NodeSettings::load(&cluster.dir)?;
     let arguments = |daemon: &str| {
         let of_nodes = nodes.values().filter(|_| daemon == "kubelet").flat_map(|node| &node.kubelet_args);
         of_nodes.chain(cluster.settings.extra_args.get(daemon).into_iter().flatten()).cloned().collect()
     };
-    Ok(Settings::new(arguments, kubelet_config.into()))
+    Ok(DaemonSettings::new(arguments, kubelet_config.into()))
 }
 
 /// Returns the version that a unit was started with, if it is running.
@@ -102,7 +105,7 @@ fn running_version(cluster: &Cluster, unit: &str) -> Option<Version> {
 }
 
 /// Returns the units that run at another version than the cluster's, or have crashed. Stopped nodes are left out.
-fn stale(cluster: &Cluster) -> Vec<Unit> {
+fn outdated_units(cluster: &Cluster) -> Vec<Unit> {
     let is_stale = |unit: &Unit| {
         DAEMONS.iter().any(|daemon| unit.program.ends_with(daemon))
             && cluster.pid_file(&unit.name).exists()
@@ -112,14 +115,14 @@ fn stale(cluster: &Cluster) -> Vec<Unit> {
 }
 
 /// Restarts the stale daemons in the order that is safe after version `from`, and saves the record.
-fn switch(cluster: &Cluster, from: Version, change: Option<&Change>) -> anyhow::Result<()> {
+fn switch_version(cluster: &Cluster, from: Version, change: Option<&VersionChange>) -> anyhow::Result<()> {
     let mut steps = Steps::new(if cluster.has_nodes() { 4 } else { 2 });
     if cluster.kubernetes_version() > from {
         cluster.save()?;
         restart_api_server(&mut steps, cluster)?;
-        restart_others(&mut steps, cluster)?;
+        restart_other_daemons(&mut steps, cluster)?;
     } else {
-        restart_others(&mut steps, cluster)?;
+        restart_other_daemons(&mut steps, cluster)?;
         // Objects may have been created since the first check.
         change.map(|change| change.check(&cluster.api()?)?.check_losses()).transpose()?;
         restart_api_server(&mut steps, cluster)?;
@@ -138,10 +141,10 @@ fn switch(cluster: &Cluster, from: Version, change: Option<&Change>) -> anyhow::
 
 /// Restarts the stale units that match, and returns their names.
 fn restart(cluster: &Cluster, matches: impl Fn(&Unit) -> bool) -> anyhow::Result<Vec<String>> {
-    let units = Vec::from_iter(stale(cluster).into_iter().filter(matches));
+    let units = Vec::from_iter(outdated_units(cluster).into_iter().filter(matches));
     let names = Vec::from_iter(units.iter().map(|unit| unit.name.clone()));
     down::stop_units(cluster, |name| names.iter().any(|stale| stale == name));
-    units.iter().try_for_each(|unit| unit.ensure(cluster).map(drop))?;
+    units.iter().try_for_each(|unit| unit.ensure_running(cluster).map(drop))?;
     Ok(names)
 }
 
@@ -153,7 +156,7 @@ fn restart_api_server(steps: &mut Steps, cluster: &Cluster) -> anyhow::Result<()
     })
 }
 
-fn restart_others(steps: &mut Steps, cluster: &Cluster) -> anyhow::Result<()> {
+fn restart_other_daemons(steps: &mut Steps, cluster: &Cluster) -> anyhow::Result<()> {
     let ports = cluster.ports();
     let daemons =
         [(units::controller_manager(cluster), ports.controller_manager), (units::scheduler(cluster), ports.scheduler)];
@@ -169,12 +172,12 @@ fn restart_others(steps: &mut Steps, cluster: &Cluster) -> anyhow::Result<()> {
         return Ok(());
     }
     let nodes = cluster.nodes();
-    let kubelets = Vec::from_iter(nodes.iter().map(|node| node.unit("kubelet")));
+    let kubelets = Vec::from_iter(nodes.iter().map(|node| node.unit_name("kubelet")));
     let step = steps.step_with_progress("restart the kubelets and kube-proxy", cluster, &kubelets, |progress| {
         let started = Timestamp::now();
         let restarted = restart(cluster, |unit| matches!(unit.namespaces, Namespaces::Node(_)))?;
-        for node in nodes.iter().filter(|node| restarted.contains(&node.unit("kubelet"))) {
-            if let Err(refused) = readiness::node(cluster, node, Some(started))? {
+        for node in nodes.iter().filter(|node| restarted.contains(&node.unit_name("kubelet"))) {
+            if let Err(refused) = readiness::wait_for_node(cluster, node, Some(started))? {
                 progress
                     .warn(format!("{} cannot become Ready until admission accepts its writes: {refused}", node.name));
             }

@@ -10,12 +10,12 @@ use crate::config::{Mount, NodeSettings};
 
 /// Where kind's default StorageClass keeps its data. Users mount a host directory there so that volumes outlive the
 /// cluster.
-pub const KIND_VOLUMES: &str = "/var/local-path-provisioner";
+pub const KIND_VOLUMES_DIR: &str = "/var/local-path-provisioner";
 
 /// Lists the mounts at or below [`KIND_VOLUMES_DIR`].
 pub fn kind_mounts<'a>(cluster: &'a Cluster, nodes: &'a NodeSettings) -> impl Iterator<Item = &'a Mount> {
     let mounts = cluster.settings.mounts.iter().chain(nodes.nodes.values().flat_map(|node| &node.mounts));
-    mounts.filter(|mount| mount.target.starts_with(KIND_VOLUMES))
+    mounts.filter(|mount| mount.target.starts_with(KIND_VOLUMES_DIR))
 }
 
 /// Fails if the cluster's config puts volumes in a host directory, but some are in its own directory: those of a node
@@ -26,16 +26,16 @@ pub fn check_wipe(cluster: &Cluster) -> anyhow::Result<()> {
         own.read_dir().into_iter().flatten().flatten().any(|it| !it.file_name().as_encoded_bytes().starts_with(b"."));
     let has_mount = || NodeSettings::load(&cluster.dir).is_ok_and(|nodes| kind_mounts(cluster, &nodes).count() > 0);
     ensure!(
-        !has_volumes || !(cluster.volumes() == Path::new(KIND_VOLUMES) || has_mount()),
-        "{} has volumes that are not in the directory mounted at {KIND_VOLUMES}, so nothing was deleted; run `{}`, \
+        !has_volumes || !(cluster.volumes() == Path::new(KIND_VOLUMES_DIR) || has_mount()),
+        "{} has volumes that are not in the directory mounted at {KIND_VOLUMES_DIR}, so nothing was deleted; run `{}`, \
          move or delete them, and try again",
         own.display(),
-        cluster.command("down")
+        cluster.command_hint("down")
     );
     Ok(())
 }
 
-pub fn of(cluster: Cluster) -> anyhow::Result<VolumeHost> {
+pub fn volume_host(cluster: Cluster) -> anyhow::Result<VolumeHost> {
     let nodes = cluster.nodes().into_iter().map(|node| (node.name, node.dir.join("kubelet"))).collect();
     let (api, parent) = (cluster.api()?, cluster.volumes());
     let per_node = NodeSettings::load(&cluster.dir)?.nodes;

@@ -13,24 +13,24 @@ use rand::seq::SliceRandom as _;
 
 use crate::cluster::{self, Published};
 use crate::host::Host;
-use crate::local::{self, PACKAGES, STEP_UNIT, State, Trust};
-use crate::order::{Action, Order, Package, Signed};
-use crate::report::{Phase, Report, Work};
+use crate::local::{self, PACKAGES, STEP_UNIT, State, TrustConfig};
+use crate::order::{Order, Package, RolloutAction, Signed};
+use crate::report::{HostReport, HostTask, Phase};
 use crate::schedule::{self, Progress};
 use crate::{package, transfer};
 
 /// How often the agent reads the host's own files.
-const TICK: Duration = Duration::from_secs(1);
+const FILE_POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// The longest time between two syncs while a rollout is in progress, after a failure, and otherwise.
-const BUSY_PERIOD: Duration = Duration::from_secs(2);
+const ROLLOUT_SYNC_PERIOD: Duration = Duration::from_secs(2);
 const RETRY_PERIOD: Duration = Duration::from_secs(5);
 const IDLE_PERIOD: Duration = Duration::from_secs(60);
 /// After listing the Nodes or failing a download, the agent pauses for this multiple of the time that it took.
-const PAUSE_FACTOR: u32 = 5;
+const THROTTLE_FACTOR: u32 = 5;
 
 struct Agent {
     host: Arc<dyn Host>,
-    trust: Trust,
+    trust: TrustConfig,
     downloads: transfer::Client,
     next_fetch: Instant,
     refusal: Option<String>,
@@ -39,11 +39,11 @@ struct Agent {
 /// Returns when another release has become active, so that systemd starts that release's agent.
 pub fn run(host: Arc<dyn Host>) -> anyhow::Result<()> {
     daemon::core_dump::omit_memory();
-    let own_release = local::release("current").unwrap_or_default();
-    let (trust, downloads) = (Trust::read()?, transfer::Client::new()?);
+    let own_release = local::linked_release("current").unwrap_or_default();
+    let (trust, downloads) = (TrustConfig::read()?, transfer::Client::new()?);
     let mut agent = Agent { host, trust, downloads, next_fetch: Instant::now(), refusal: None };
     agent.host.api_server().map(|at| transfer::serve(at.ip())).transpose()?;
-    let changes = watch(agent.host.clone());
+    let changes = watch_orders(agent.host.clone());
     let (mut synced, mut is_changed, mut due) = (None, false, Instant::now());
     loop {
         let report = agent.report(&State::read()?);
@@ -58,11 +58,11 @@ pub fn run(host: Arc<dyn Host>) -> anyhow::Result<()> {
             });
             (synced, due) = (Some(report), Instant::now() + period);
         }
-        is_changed = changes.recv_timeout(TICK).is_ok();
+        is_changed = changes.recv_timeout(FILE_POLL_INTERVAL).is_ok();
     }
 }
 
-fn watch(host: Arc<dyn Host>) -> Receiver<()> {
+fn watch_orders(host: Arc<dyn Host>) -> Receiver<()> {
     let (notify, changes) = mpsc::sync_channel(1);
     std::thread::spawn(move || {
         loop {
@@ -70,7 +70,7 @@ fn watch(host: Arc<dyn Host>) -> Receiver<()> {
             if let Err(error) = host.connect(None).and_then(|api| api.watch(&cluster::watch_path(), changed)) {
                 tracing::debug!(%error, "API server watch failed, will retry");
             }
-            std::thread::sleep(BUSY_PERIOD);
+            std::thread::sleep(ROLLOUT_SYNC_PERIOD);
         }
     });
     changes
@@ -82,8 +82,8 @@ fn start_step() -> anyhow::Result<()> {
 }
 
 impl Agent {
-    fn report(&self, state: &State) -> Report {
-        Report {
+    fn report(&self, state: &State) -> HostReport {
+        HostReport {
             pin: Some(self.trust.pin.clone()),
             id: state.id.clone(),
             installation: self.trust.installation(state),
@@ -108,13 +108,13 @@ impl Agent {
         }
         let api = self.host.connect(None)?;
         let published = Published::fetch(&api)?;
-        let verified = published.signed.as_ref().map(|signed| self.verify(signed, &state)).transpose();
+        let verified = published.signed.as_ref().map(|signed| self.verify_order(signed, &state)).transpose();
         self.set_refusal(verified.as_ref().err().map(|error| format!("{error:#}")));
         let current = published.signed.as_ref().zip(verified.ok().flatten());
         if let Some((signed, order)) = &current
             && state.phase != Phase::Running
         {
-            self.advance(&api, &mut state, signed, order, &published)?;
+            self.advance_phase(&api, &mut state, signed, order, &published)?;
         }
         cluster::set_report(&api, self.host.node_name(), Some(&self.report(&state)))?;
         let mut period = match state.phase {
@@ -127,7 +127,7 @@ impl Agent {
         Ok(period)
     }
 
-    fn verify(&self, signed: &Signed, state: &State) -> anyhow::Result<Order> {
+    fn verify_order(&self, signed: &Signed, state: &State) -> anyhow::Result<Order> {
         let order = signed.verify(&self.trust.pin, state.sequence)?;
         let is_reused = order.sequence == state.sequence && state.order.as_ref() != Some(signed);
         ensure!(!is_reused, "another order had sequence number {}", state.sequence);
@@ -142,7 +142,7 @@ impl Agent {
     }
 
     /// Makes the transitions of [`Phase`] up to `Running`.
-    fn advance(
+    fn advance_phase(
         &mut self,
         api: &Api,
         state: &mut State,
@@ -154,11 +154,14 @@ impl Agent {
         if order.sequence > state.sequence {
             tracing::info!(sequence = order.sequence, "accepted a fleet order");
             (state.sequence, state.order) = (order.sequence, Some(signed.clone()));
-            if let Action::Apply(change) = &order.action {
+            if let RolloutAction::Apply(change) = &order.action {
                 state.ordered_change = Some(change.id());
             }
             self.next_fetch = Instant::now();
-            state.enter(if order.member(name, &state.id).is_some() { Phase::Fetching } else { Phase::Idle }, "")?;
+            state.set_phase(
+                if order.target_host(name, &state.id).is_some() { Phase::Fetching } else { Phase::Idle },
+                "",
+            )?;
             package::prune(PACKAGES.as_ref(), order.packages())?;
             cluster::set_report(api, name, Some(&self.report(state)))?;
         }
@@ -166,42 +169,42 @@ impl Agent {
             return Ok(());
         }
         match state.phase {
-            Phase::Fetching if Instant::now() >= self.next_fetch => self.prepare(state, order),
-            Phase::Waiting if published.rollout.allows(name) => {
+            Phase::Fetching if Instant::now() >= self.next_fetch => self.fetch_packages(state, order),
+            Phase::Waiting if published.rollout.may_start(name) => {
                 tracing::info!(sequence = order.sequence, "starting this host's step");
-                (state.attempts, state.release_before) = (0, local::release("current").unwrap_or_default());
-                state.enter(Phase::Running, "").and_then(|()| start_step())
+                (state.attempts, state.release_before) = (0, local::linked_release("current").unwrap_or_default());
+                state.set_phase(Phase::Running, "").and_then(|()| start_step())
             }
             _ => Ok(()),
         }
     }
 
-    fn prepare(&mut self, state: &mut State, order: &Order) -> anyhow::Result<()> {
+    fn fetch_packages(&mut self, state: &mut State, order: &Order) -> anyhow::Result<()> {
         let is_control_plane = self.host.api_server().is_some();
-        let member = order.member(self.host.node_name(), &state.id);
+        let member = order.target_host(self.host.node_name(), &state.id);
         if member.is_none_or(|member| member.control_plane.is_some() != is_control_plane) {
-            return state.enter(Phase::Failed, "the order has the wrong role for this host");
+            return state.set_phase(Phase::Failed, "the order has the wrong role for this host");
         }
         let installation = self.trust.installation(state);
-        let (next, own) = match installation.work(&order.action) {
-            Ok(Work::Nothing) => (Phase::Done, None),
-            Ok(Work::Apply { package, .. }) => (Phase::Waiting, package),
-            Ok(Work::Rollback { .. } | Work::Move { .. }) => (Phase::Waiting, None),
-            Err(error) => return state.enter(Phase::Failed, &format!("{error:#}")),
+        let (next, own) = match installation.required_task(&order.action) {
+            Ok(HostTask::Nothing) => (Phase::Done, None),
+            Ok(HostTask::Apply { package, .. }) => (Phase::Waiting, package),
+            Ok(HostTask::Rollback { .. } | HostTask::Move { .. }) => (Phase::Waiting, None),
+            Err(error) => return state.set_phase(Phase::Failed, &format!("{error:#}")),
         };
         // A control-plane node serves the packages of all hosts.
         let mut needed = order.packages().iter().filter(|package| is_control_plane || Some(*package) == own);
         let started = Instant::now();
-        match needed.try_for_each(|package| self.fetch(order, package)) {
-            Ok(()) => state.enter(next, ""),
+        match needed.try_for_each(|package| self.download_package(order, package)) {
+            Ok(()) => state.set_phase(next, ""),
             Err(error) => {
-                self.next_fetch = Instant::now() + (started.elapsed() * PAUSE_FACTOR).min(IDLE_PERIOD);
-                state.enter(Phase::Fetching, &format!("{error:#}"))
+                self.next_fetch = Instant::now() + (started.elapsed() * THROTTLE_FACTOR).min(IDLE_PERIOD);
+                state.set_phase(Phase::Fetching, &format!("{error:#}"))
             }
         }
     }
 
-    fn fetch(&self, order: &Order, package: &Package) -> anyhow::Result<()> {
+    fn download_package(&self, order: &Order, package: &Package) -> anyhow::Result<()> {
         if package::path(PACKAGES.as_ref(), package)?.exists() {
             return Ok(());
         }
@@ -224,9 +227,9 @@ impl Agent {
             return Ok(IDLE_PERIOD);
         }
         let started = Instant::now();
-        let (hosts, now) = (cluster::observe(order, &cluster::nodes(&*self.host, api)?), Timestamp::now());
-        let pause = (started.elapsed() * PAUSE_FACTOR).max(BUSY_PERIOD);
-        let next = schedule::decide(order, &hosts, &published.rollout, now);
+        let (hosts, now) = (cluster::observe_hosts(order, &cluster::nodes(&*self.host, api)?), Timestamp::now());
+        let pause = (started.elapsed() * THROTTLE_FACTOR).max(ROLLOUT_SYNC_PERIOD);
+        let next = schedule::advance_rollout(order, &hosts, &published.rollout, now);
         if next != published.rollout {
             published.replace(api, signed, &next).context("cannot update the rollout")?;
         }

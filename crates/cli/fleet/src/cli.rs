@@ -14,11 +14,11 @@ use host_setup::files::{self, PRIVATE};
 use host_setup::rest::Api;
 use host_setup::system::{self, systemctl};
 use jiff::{SignedDuration, Timestamp};
-use version_move::{Move, choice};
+use version_move::{VersionMove, choice};
 
 use crate::host::Host;
-use crate::local::{self, AGENT_UNIT, PACKAGES, State, Trust};
-use crate::order::{Action, Order, Pin, SigningKey};
+use crate::local::{self, AGENT_UNIT, PACKAGES, State, TrustConfig};
+use crate::order::{Order, RolloutAction, SigningKey, TrustAnchor};
 use crate::report::Phase;
 use crate::schedule::{Progress, Rollout};
 use crate::status::{self, Status};
@@ -38,7 +38,7 @@ enum Command {
     /// Opt this host in: it then runs, as root, every release and configuration that is signed with the pinned key
     Enable {
         /// Cluster and public key to trust, as printed by `kubeadm fleet init`
-        pin: Pin,
+        pin: TrustAnchor,
     },
     /// Opt this host out
     Disable,
@@ -84,12 +84,12 @@ enum Command {
 }
 
 /// The default path of the private key that signs orders.
-pub const KEY: &str = "/var/lib/kubeadm/fleet.key";
+pub const SIGNING_KEY_PATH: &str = "/var/lib/kubeadm/fleet.key";
 
 #[derive(Debug, Args)]
 struct Key {
     /// File with the private key that signs orders
-    #[arg(long, default_value = KEY)]
+    #[arg(long, default_value = SIGNING_KEY_PATH)]
     key: PathBuf,
 }
 
@@ -140,7 +140,7 @@ impl Fleet {
             Command::Init(key) => init(&*host, &key),
             Command::Enable { pin } => {
                 // The trusted key never comes from the API server, so opting in works even if this request fails.
-                let id = host.connect(None).and_then(|api| cluster::id(&api));
+                let id = host.connect(None).and_then(|api| cluster::cluster_id(&api));
                 ensure!(id.ok().is_none_or(|id| id == pin.cluster()), "this pin is for another cluster");
                 enable(&pin)
             }
@@ -150,9 +150,9 @@ impl Fleet {
                 apply(&*host, &packages, config.as_deref(), &Options { allow_downgrade, ..options })
             }
             Command::Rollback { earlier, options } => roll_back(&*host, earlier, &options),
-            Command::Status { wait: true } => status::follow(&*host, &Trust::read()?.pin, None),
+            Command::Status { wait: true } => status::follow_rollout(&*host, &TrustConfig::read()?.pin, None),
             Command::Status { wait: false } => {
-                let pin = Trust::read()?.pin;
+                let pin = TrustConfig::read()?.pin;
                 Status::fetch(&*host, &pin).map(|status| print!("{}", status.render(&pin)))
             }
             Command::Cancel(key) => cancel(&*host, &key),
@@ -171,21 +171,25 @@ impl Key {
         SigningKey::parse(&text).with_context(|| format!("invalid key file {}", self.key.display()))
     }
 
-    fn read_pinned(&self, pin: &Pin) -> anyhow::Result<SigningKey> {
+    fn read_trusted(&self, pin: &TrustAnchor) -> anyhow::Result<SigningKey> {
         let key = self.read()?;
-        ensure!(key.pin(pin.cluster())? == *pin, "{} is not the key that this host has pinned", self.key.display());
+        ensure!(
+            key.trust_anchor(pin.cluster())? == *pin,
+            "{} is not the key that this host has pinned",
+            self.key.display()
+        );
         Ok(key)
     }
 }
 
 fn init(host: &dyn Host, key: &Key) -> anyhow::Result<()> {
-    let pin = match Trust::read() {
-        Ok(trust) => key.read_pinned(&trust.pin).map(|_| trust.pin)?,
+    let pin = match TrustConfig::read() {
+        Ok(trust) => key.read_trusted(&trust.pin).map(|_| trust.pin)?,
         Err(_) => {
             if files::read(&key.key)?.is_none() {
                 files::write(&key.key, &format!("{}\n", hex::encode(rand::random::<[u8; 32]>())), PRIVATE)?;
             }
-            key.read()?.pin(&cluster::id(&host.connect(None)?)?)?
+            key.read()?.trust_anchor(&cluster::cluster_id(&host.connect(None)?)?)?
         }
     };
     enable(&pin)?;
@@ -198,12 +202,12 @@ fn init(host: &dyn Host, key: &Key) -> anyhow::Result<()> {
 }
 
 /// Pins a key on this host and starts its agent.
-pub fn enable(pin: &Pin) -> anyhow::Result<()> {
+pub fn enable(pin: &TrustAnchor) -> anyhow::Result<()> {
     let package_dir = std::env::current_exe()?.parent().context("cannot find kubeadm's directory")?.to_owned();
     ensure!(package_dir.join("version").exists(), "run the kubeadm of the installed package");
     system::run(&format!("{}/current/kubeadm", local::RELEASES), &["fleet", "--help"])
         .map_err(|_| anyhow::anyhow!("this host runs an older release: run `kubeadm upgrade apply` first"))?;
-    let pinned = Trust::read().ok().map(|trust| trust.pin);
+    let pinned = TrustConfig::read().ok().map(|trust| trust.pin);
     ensure!(
         pinned.as_ref().is_none_or(|pinned| pinned == pin),
         "this host has pinned another key or cluster: run `kubeadm fleet disable` first"
@@ -211,9 +215,9 @@ pub fn enable(pin: &Pin) -> anyhow::Result<()> {
     if pinned.is_none() || State::read().is_err() {
         systemctl("stop", &[AGENT_UNIT])?;
         files::private_dir(local::DIR.as_ref())?;
-        State { id: hex::encode(rand::random::<[u8; 16]>()), ..State::default() }.enter(Phase::Idle, "")?;
+        State { id: hex::encode(rand::random::<[u8; 16]>()), ..State::default() }.set_phase(Phase::Idle, "")?;
     }
-    Trust { pin: pin.clone(), package_dir }.write()?;
+    TrustConfig { pin: pin.clone(), package_dir }.write()?;
     systemctl("enable", &[AGENT_UNIT])?;
     systemctl("restart", &[AGENT_UNIT])?;
     println!("This host now follows signed fleet orders.");
@@ -239,15 +243,16 @@ fn disable(host: &dyn Host) -> anyhow::Result<()> {
 ///
 /// It is empty unless this host has opted in to the cluster behind `api`. The pin never comes from the API.
 pub fn join_flag(api: &Api) -> String {
-    let trust = Trust::read().ok().filter(|trust| cluster::id(api).is_ok_and(|id| id == trust.pin.cluster()));
+    let trust =
+        TrustConfig::read().ok().filter(|trust| cluster::cluster_id(api).is_ok_and(|id| id == trust.pin.cluster()));
     trust.map(|trust| format!(" --fleet-pin {}", trust.pin)).unwrap_or_default()
 }
 
 fn apply(host: &dyn Host, paths: &[PathBuf], config: Option<&Path>, options: &Options) -> anyhow::Result<()> {
-    let trust = Trust::read()?;
+    let trust = TrustConfig::read()?;
     let inspect = |path: &PathBuf| package::inspect(path).with_context(|| format!("cannot use {}", path.display()));
     let inspected = paths.iter().map(inspect).collect::<anyhow::Result<_>>()?;
-    let change = plan::change(inspected, config.map(files::text).transpose()?.as_deref())?;
+    let change = plan::build_change(inspected, config.map(files::text).transpose()?.as_deref())?;
     for (path, package) in paths.iter().zip(&change.packages) {
         println!("{}  {}", package.sha256, path.display());
     }
@@ -260,31 +265,31 @@ fn apply(host: &dyn Host, paths: &[PathBuf], config: Option<&Path>, options: &Op
         files::remove(file)?;
         print!("Changes on this host:\n{}", diff.context("invalid configuration")?);
     }
-    options.order(host, &trust.pin, &Status::fetch(host, &trust.pin)?, Action::Apply(change), paths)
+    options.publish_order(host, &trust.pin, &Status::fetch(host, &trust.pin)?, RolloutAction::Apply(change), paths)
 }
 
 /// Moves the cluster to a Kubernetes version in up to two rollouts, because no daemon may be newer than an API server.
 fn move_to(host: &dyn Host, version: &str, options: Options) -> anyhow::Result<()> {
     let target = choice::requested(Some(version))?.context("--kubernetes-version must be a version, such as v1.37")?;
-    let (pin, stored) = (Trust::read()?.pin, version_move::stored::fetch(&host.connect(None)?)?);
-    if let Some(report) = Move::plan(host, Some([stored, target]))?.map(|it| it.check()).transpose()?.flatten() {
+    let (pin, stored) = (TrustConfig::read()?.pin, version_move::stored::fetch_cluster_version(&host.connect(None)?)?);
+    if let Some(report) = VersionMove::plan(host, Some([stored, target]))?.map(|it| it.check()).transpose()?.flatten() {
         print!("{}", report.risks());
     }
-    let (action, status) = (Action::Move { to: target.to_string() }, Status::fetch(host, &pin)?);
-    let has_work = |status: &Status| plan::for_action(&pin, &action, &status.nodes).has_work;
-    options.order(host, &pin, &status, action.clone(), &[])?;
+    let (action, status) = (RolloutAction::Move { to: target.to_string() }, Status::fetch(host, &pin)?);
+    let has_work = |status: &Status| plan::plan_rollout(&pin, &action, &status.nodes).has_work;
+    options.publish_order(host, &pin, &status, action.clone(), &[])?;
     if options.dry_run {
         return Ok(());
     }
     if !has_work(&status) && stored != target {
         // This cancels a move that failed on its first host.
-        options.key.read_pinned(&pin)?;
+        options.key.read_trusted(&pin)?;
         ensure!(options.yes || confirm()?, "the Kubernetes version was not changed");
-        version_move::stored::store(&host.connect(None)?, target)?;
+        version_move::stored::store_cluster_version(&host.connect(None)?, target)?;
     }
     let status = Status::fetch(host, &pin)?;
     if has_work(&status) {
-        Options { yes: true, ..options }.order(host, &pin, &status, action.clone(), &[])?;
+        Options { yes: true, ..options }.publish_order(host, &pin, &status, action.clone(), &[])?;
     }
     let left = version_move::hosts_not_at(host, target)?;
     ensure!(
@@ -297,7 +302,7 @@ fn move_to(host: &dyn Host, version: &str, options: Options) -> anyhow::Result<(
 }
 
 fn roll_back(host: &dyn Host, earlier: bool, options: &Options) -> anyhow::Result<()> {
-    let (trust, state) = (Trust::read()?, State::read()?);
+    let (trust, state) = (TrustConfig::read()?, State::read()?);
     let applied = trust.installation(&state).last_change;
     let ordered = state.ordered_change.context("this host has seen no `kubeadm fleet apply`")?;
     let change = match applied {
@@ -309,22 +314,22 @@ fn roll_back(host: &dyn Host, earlier: bool, options: &Options) -> anyhow::Resul
         }
         _ => ordered,
     };
-    options.order(host, &trust.pin, &Status::fetch(host, &trust.pin)?, Action::Rollback { change }, &[])
+    options.publish_order(host, &trust.pin, &Status::fetch(host, &trust.pin)?, RolloutAction::Rollback { change }, &[])
 }
 
 fn cancel(host: &dyn Host, key: &Key) -> anyhow::Result<()> {
-    let pin = Trust::read()?.pin;
-    let (key, status) = (key.read_pinned(&pin)?, Status::fetch(host, &pin)?);
+    let pin = TrustConfig::read()?.pin;
+    let (key, status) = (key.read_trusted(&pin)?, Status::fetch(host, &pin)?);
     ensure!(status.published.signed.is_some(), "there is no order to cancel");
-    let order = new_order(&pin, &status, Action::Cancel)?;
+    let order = new_order(&pin, &status, RolloutAction::Cancel)?;
     status.published.replace(&host.connect(None)?, &key.sign(&order), &Rollout::default())?;
     println!("The order is cancelled. A host that is already restarting its components finishes.");
     Ok(())
 }
 
 /// Returns an order that names no host. Its sequence number follows the clock, so it increases even after a restore.
-fn new_order(pin: &Pin, status: &Status, action: Action) -> anyhow::Result<Order> {
-    let (now, published) = (Timestamp::now(), status.current().map_or(0, |(order, _)| order.sequence));
+fn new_order(pin: &TrustAnchor, status: &Status, action: RolloutAction) -> anyhow::Result<Order> {
+    let (now, published) = (Timestamp::now(), status.current_order().map_or(0, |(order, _)| order.sequence));
     Ok(Order {
         cluster: pin.cluster().to_owned(),
         sequence: (State::read()?.sequence.max(published) + 1).max(now.as_second().try_into()?),
@@ -339,15 +344,15 @@ fn new_order(pin: &Pin, status: &Status, action: Action) -> anyhow::Result<Order
 
 impl Options {
     /// Shows the plan, publishes the order once it is confirmed, and shows its progress.
-    fn order(
+    fn publish_order(
         &self,
         host: &dyn Host,
-        pin: &Pin,
+        pin: &TrustAnchor,
         status: &Status,
-        action: Action,
+        action: RolloutAction,
         paths: &[PathBuf],
     ) -> anyhow::Result<()> {
-        let plan = plan::for_action(pin, &action, &status.nodes);
+        let plan = plan::plan_rollout(pin, &action, &status.nodes);
         print!("\n{}\n", plan.table);
         ensure!(
             plan.blockers.is_empty(),
@@ -374,16 +379,16 @@ impl Options {
             if self.drain { "Each node is drained first." } else { "Pods keep running." }
         );
         if self.dry_run {
-            if let Err(error) = self.key.read_pinned(pin) {
+            if let Err(error) = self.key.read_trusted(pin) {
                 eprintln!("warning: the order could not be signed: {error:#}");
             }
             return Ok(());
         }
         ensure!(
-            !matches!(status.current(), Some((_, Progress::Ongoing))),
+            !matches!(status.current_order(), Some((_, Progress::Ongoing))),
             "an order is in progress: see `kubeadm fleet status`, and wait for it or run `kubeadm fleet cancel`"
         );
-        let key = self.key.read_pinned(pin)?;
+        let key = self.key.read_trusted(pin)?;
         ensure!(self.yes || confirm()?, "nothing was ordered");
         let order = Order {
             expires: Timestamp::now().checked_add(self.valid_for)?,
@@ -399,7 +404,7 @@ impl Options {
         let published = status.published.replace(&host.connect(None)?, &key.sign(&order), &Rollout::default());
         published.context("cannot publish the order")?;
         println!("The order is published, and continues without this command. See `kubeadm fleet status`.");
-        if self.no_wait { Ok(()) } else { status::follow(host, pin, Some(order.sequence)) }
+        if self.no_wait { Ok(()) } else { status::follow_rollout(host, pin, Some(order.sequence)) }
     }
 }
 

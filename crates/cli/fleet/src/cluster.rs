@@ -9,19 +9,19 @@ use serde_json::{Value, json};
 
 use crate::host::Host;
 use crate::order::{Order, Signed};
-use crate::report::{Phase, Report};
-use crate::schedule::{Observed, Rollout};
+use crate::report::{HostReport, Phase};
+use crate::schedule::{ObservedHost, Rollout};
 
 const CONFIG_MAPS: &str = "/api/v1/namespaces/kube-system/configmaps";
 const CONFIG_MAP: &str = "kubeadm-fleet";
-const REPORT: &str = "coxswain.io/fleet";
+const REPORT_ANNOTATION: &str = "coxswain.io/fleet";
 
 pub fn watch_path() -> String {
     format!("{CONFIG_MAPS}?watch=true&timeoutSeconds=1800&fieldSelector=metadata.name%3D{CONFIG_MAP}")
 }
 
 /// Returns the UID of the `kube-system` namespace, which survives a restore and a CA rotation.
-pub fn id(api: &Api) -> anyhow::Result<String> {
+pub fn cluster_id(api: &Api) -> anyhow::Result<String> {
     Ok(api.get("/api/v1/namespaces/kube-system")?["metadata"]["uid"].as_str().unwrap_or_default().to_owned())
 }
 
@@ -56,10 +56,10 @@ impl Published {
 }
 
 /// Writes or removes the report in a Node, unless it is up to date.
-pub fn set_report(api: &Api, node: &str, report: Option<&Report>) -> anyhow::Result<()> {
+pub fn set_report(api: &Api, node: &str, report: Option<&HostReport>) -> anyhow::Result<()> {
     let (path, text) = (format!("/api/v1/nodes/{node}"), json!(report.map(|report| json!(report).to_string())));
-    if api.get(&path)?["metadata"]["annotations"][REPORT] != text {
-        api.merge(&path, &json!({"metadata": {"annotations": {REPORT: text}}}))?;
+    if api.get(&path)?["metadata"]["annotations"][REPORT_ANNOTATION] != text {
+        api.merge(&path, &json!({"metadata": {"annotations": {REPORT_ANNOTATION: text}}}))?;
     }
     Ok(())
 }
@@ -70,7 +70,7 @@ pub struct Node {
     pub control_plane: Option<IpAddr>,
     pub kubelet_version: String,
     pub not_ready_since: Option<Timestamp>,
-    pub report: Option<Report>,
+    pub report: Option<HostReport>,
 }
 
 impl Node {
@@ -83,7 +83,7 @@ impl Node {
             control_plane: None,
             kubelet_version: text(&object["status"]["nodeInfo"]["kubeletVersion"]),
             not_ready_since: (!has_condition(object, "Ready")).then(|| since.unwrap_or(Timestamp::UNIX_EPOCH)),
-            report: serde_json::from_str(&text(&object["metadata"]["annotations"][REPORT])).ok(),
+            report: serde_json::from_str(&text(&object["metadata"]["annotations"][REPORT_ANNOTATION])).ok(),
         }
     }
 
@@ -106,10 +106,10 @@ pub fn nodes(host: &dyn Host, api: &Api) -> anyhow::Result<Vec<Node>> {
 }
 
 /// Returns the order's hosts, except those that have left the cluster or have opted in again since.
-pub fn observe(order: &Order, nodes: &[Node]) -> Vec<Observed> {
+pub fn observe_hosts(order: &Order, nodes: &[Node]) -> Vec<ObservedHost> {
     let observe = |node: &Node| {
         let (member, report) = (order.hosts.get(&node.name)?, node.report.as_ref());
-        report.is_none_or(|report| report.id == member.id).then(|| Observed {
+        report.is_none_or(|report| report.id == member.id).then(|| ObservedHost {
             name: node.name.clone(),
             is_control_plane: member.control_plane.is_some(),
             phase: report.filter(|report| report.sequence == order.sequence).map_or(Phase::Idle, |report| report.phase),
@@ -127,8 +127,10 @@ mod tests {
     #[test]
     fn a_report_counts_only_for_its_order_and_its_host() {
         let observed = |report: Value| {
-            let node = json!({"metadata": {"name": "a", "annotations": {REPORT: report.to_string()}}});
-            observe(&crate::order::tests::order(), &[Node::of(&node)]).first().map(|host| (host.phase, host.is_running))
+            let node = json!({"metadata": {"name": "a", "annotations": {REPORT_ANNOTATION: report.to_string()}}});
+            observe_hosts(&crate::order::tests::order(), &[Node::of(&node)])
+                .first()
+                .map(|host| (host.phase, host.is_running))
         };
         assert_eq!(observed(json!({"id": "1", "sequence": 7, "phase": "Done", "new": 1})), Some((Phase::Done, false)));
         assert_eq!(observed(json!({"id": "1", "sequence": 6, "phase": "Running"})), Some((Phase::Idle, true)));

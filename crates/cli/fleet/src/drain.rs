@@ -17,7 +17,7 @@ pub fn set_cordoned(api: &Api, node: &str, is_cordoned: bool) -> anyhow::Result<
 /// Requests the eviction of the node's pods. Succeeds only when none is left, so call it repeatedly.
 pub fn evict(api: &Api, node: &str) -> anyhow::Result<()> {
     let pods = api.list(&format!("/api/v1/pods?fieldSelector=spec.nodeName%3D{node}"))?;
-    let (pods, mut refusal) = (to_evict(&pods)?, None);
+    let (pods, mut refusal) = (pods_to_evict(&pods)?, None);
     for pod in pods.iter().filter(|pod| pod["metadata"]["deletionTimestamp"].is_null()) {
         let (namespace, name) = key(pod);
         let eviction = json!({
@@ -45,7 +45,7 @@ fn names(pods: &[&Value]) -> String {
 }
 
 /// Selects pods as `kubectl drain --ignore-daemonsets --delete-emptydir-data` does, but keeps finished pods.
-fn to_evict(pods: &[Value]) -> anyhow::Result<Vec<&Value>> {
+fn pods_to_evict(pods: &[Value]) -> anyhow::Result<Vec<&Value>> {
     fn controller(pod: &Value) -> Option<&str> {
         each(&pod["metadata"]["ownerReferences"]).find(|owner| owner["controller"] == true)?["kind"].as_str()
     }
@@ -72,9 +72,9 @@ mod tests {
         };
         let mut pods = Vec::from(["ReplicaSet", "DaemonSet", "Node"].map(|kind| pod(kind, "Running")));
         pods.extend([pod("Job", "Failed"), pod("bare", "Succeeded")]);
-        assert_eq!(names(&to_evict(&pods)?), "a/ReplicaSet");
+        assert_eq!(names(&pods_to_evict(&pods)?), "a/ReplicaSet");
         pods.push(pod("bare", "Running"));
-        assert!(to_evict(&pods).is_err_and(|error| error.to_string().ends_with("a/bare")));
+        assert!(pods_to_evict(&pods).is_err_and(|error| error.to_string().ends_with("a/bare")));
         Ok(())
     }
 }

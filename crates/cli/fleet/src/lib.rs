@@ -25,10 +25,10 @@ mod status;
 mod step;
 mod transfer;
 
-pub use cli::{Fleet, KEY, enable, join_flag};
+pub use cli::{Fleet, SIGNING_KEY_PATH, enable, join_flag};
 pub use host::Host;
 pub use local::UNITS;
-pub use order::Pin;
+pub use order::TrustAnchor;
 pub use plan::is_older_release;
 pub use status::check;
 pub use transfer::PORT;

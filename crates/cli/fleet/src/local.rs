@@ -11,7 +11,7 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 
-use crate::order::{Format, Pin, Signed};
+use crate::order::{PackageFormat, Signed, TrustAnchor};
 use crate::report::{Applied, Installation, Phase};
 
 pub(crate) const AGENT_UNIT: &str = "kube-fleet";
@@ -22,8 +22,8 @@ pub const UNITS: [&str; 2] = [AGENT_UNIT, STEP_UNIT];
 pub const RELEASES: &str = "/opt/coxswain";
 pub const DIR: &str = "/opt/coxswain/fleet";
 /// Holds the trusted key. Neither the agent nor `kube-certs`, which both act on data from the API, can write here.
-const TRUST: &str = "/opt/coxswain/fleet/trust.json";
-const STATE: &str = "/opt/coxswain/fleet/agent/state.json";
+const TRUST_FILE: &str = "/opt/coxswain/fleet/trust.json";
+const STATE_FILE: &str = "/opt/coxswain/fleet/agent/state.json";
 /// The directory of downloaded packages, which are named by their SHA-256.
 pub(crate) const PACKAGES: &str = "/opt/coxswain/fleet/agent/packages";
 
@@ -39,31 +39,31 @@ fn read<T: DeserializeOwned>(path: &str) -> anyhow::Result<T> {
 /// The settings that root saved when the host opted in.
 #[derive(Deserialize, Serialize)]
 #[serde(rename_all = "camelCase")]
-pub struct Trust {
-    pub pin: Pin,
+pub struct TrustConfig {
+    pub pin: TrustAnchor,
     /// The directory of the installed package's programs.
     pub package_dir: PathBuf,
 }
 
-impl Trust {
+impl TrustConfig {
     pub fn read() -> anyhow::Result<Self> {
-        read(TRUST)
+        read(TRUST_FILE)
     }
 
     pub fn write(&self) -> anyhow::Result<()> {
-        files::write(TRUST.as_ref(), &format!("{:#}\n", json!(self)), PRIVATE)
+        files::write(TRUST_FILE.as_ref(), &format!("{:#}\n", json!(self)), PRIVATE)
     }
 
     pub(crate) fn installation(&self, state: &State) -> Installation {
         let format = if self.package_dir.join("SHA256SUMS").exists() {
-            Format::Tarball
+            PackageFormat::Tarball
         } else if Path::new("/var/lib/dpkg/info/coxswain.list").exists() {
-            Format::Deb
+            PackageFormat::Deb
         } else {
-            Format::Rpm
+            PackageFormat::Rpm
         };
-        let (release, previous) = (release("current").unwrap_or_default(), release("previous"));
-        let is_interrupted = self::release("left").is_some_and(|left| left != release);
+        let (release, previous) = (linked_release("current").unwrap_or_default(), linked_release("previous"));
+        let is_interrupted = self::linked_release("left").is_some_and(|left| left != release);
         let is_last =
             |applied: &Applied| previous.as_ref() == Some(&applied.from) && (release == applied.to || is_interrupted);
         Installation {
@@ -80,7 +80,7 @@ impl Trust {
 }
 
 /// Returns the name of the release behind one of kubeadm's links.
-pub fn release(link: &str) -> Option<String> {
+pub fn linked_release(link: &str) -> Option<String> {
     Some(std::fs::read_link(Path::new(RELEASES).join(link)).ok()?.to_str()?.to_owned())
 }
 
@@ -107,13 +107,13 @@ pub struct State {
 
 impl State {
     pub fn read() -> anyhow::Result<Self> {
-        read(STATE)
+        read(STATE_FILE)
     }
 
     /// Sets the phase and the message, and saves the whole state.
-    pub fn enter(&mut self, phase: Phase, message: &str) -> anyhow::Result<()> {
+    pub fn set_phase(&mut self, phase: Phase, message: &str) -> anyhow::Result<()> {
         (self.phase, self.message) = (phase, message.to_owned());
-        files::ensure(STATE.as_ref(), &format!("{:#}\n", json!(self)), PRIVATE).map(drop)
+        files::write_if_changed(STATE_FILE.as_ref(), &format!("{:#}\n", json!(self)), PRIVATE).map(drop)
     }
 }
 

@@ -18,18 +18,18 @@ const MAX_CLUSTER_ID: usize = 64;
 /// The cluster ID and Ed25519 public key that a host trusts, written as `CLUSTER:KEY`. It is not secret.
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize, Serialize)]
 #[serde(try_from = "String", into = "String")]
-pub struct Pin {
+pub struct TrustAnchor {
     cluster: String,
     key: [u8; 32],
 }
 
-impl Pin {
+impl TrustAnchor {
     pub(crate) fn cluster(&self) -> &str {
         &self.cluster
     }
 }
 
-impl std::str::FromStr for Pin {
+impl std::str::FromStr for TrustAnchor {
     type Err = &'static str;
 
     fn from_str(text: &str) -> Result<Self, Self::Err> {
@@ -42,13 +42,13 @@ impl std::str::FromStr for Pin {
     }
 }
 
-impl fmt::Display for Pin {
+impl fmt::Display for TrustAnchor {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}:{}", self.cluster, hex::encode(self.key))
     }
 }
 
-impl TryFrom<String> for Pin {
+impl TryFrom<String> for TrustAnchor {
     type Error = &'static str;
 
     fn try_from(text: String) -> Result<Self, Self::Error> {
@@ -56,8 +56,8 @@ impl TryFrom<String> for Pin {
     }
 }
 
-impl From<Pin> for String {
-    fn from(pin: Pin) -> Self {
+impl From<TrustAnchor> for String {
+    fn from(pin: TrustAnchor) -> Self {
         pin.to_string()
     }
 }
@@ -71,7 +71,7 @@ impl SigningKey {
         pair.map(Self).context("a fleet key must consist of 64 hexadecimal digits")
     }
 
-    pub fn pin(&self, cluster: &str) -> anyhow::Result<Pin> {
+    pub fn trust_anchor(&self, cluster: &str) -> anyhow::Result<TrustAnchor> {
         format!("{cluster}:{}", hex::encode(self.0.public_key())).parse().map_err(anyhow::Error::msg)
     }
 
@@ -90,7 +90,7 @@ pub struct Signed {
 
 impl Signed {
     /// Returns the order if the pinned key signed it for the pinned cluster, and it is not older than `last_sequence`.
-    pub fn verify(&self, pin: &Pin, last_sequence: u64) -> anyhow::Result<Order> {
+    pub fn verify(&self, pin: &TrustAnchor, last_sequence: u64) -> anyhow::Result<Order> {
         let signature = hex::decode(&self.signature).unwrap_or_default();
         UnparsedPublicKey::new(&ED25519, pin.key)
             .verify(format!("{SIGNATURE_CONTEXT}{}", self.text).as_bytes(), &signature)
@@ -110,9 +110,9 @@ pub(crate) struct Order {
     pub sequence: u64,
     /// No host starts its step after this time.
     pub expires: Timestamp,
-    pub action: Action,
+    pub action: RolloutAction,
     /// The hosts that take part, by the names of their Nodes.
-    pub hosts: BTreeMap<String, Member>,
+    pub hosts: BTreeMap<String, TargetHost>,
     /// How many workers may run their step at once.
     pub batch_size: usize,
     /// How long the rollout waits for a host that is not Ready after it got its turn.
@@ -123,21 +123,21 @@ pub(crate) struct Order {
 
 impl Order {
     /// Returns the entry for a host. A host that opted in again has another ID, so no earlier order applies to it.
-    pub fn member(&self, node: &str, id: &str) -> Option<&Member> {
+    pub fn target_host(&self, node: &str, id: &str) -> Option<&TargetHost> {
         self.hosts.get(node).filter(|member| member.id == id)
     }
 
     pub(crate) fn packages(&self) -> &[Package] {
         match &self.action {
-            Action::Apply(change) => &change.packages,
-            Action::Rollback { .. } | Action::Move { .. } | Action::Cancel => &[],
+            RolloutAction::Apply(change) => &change.packages,
+            RolloutAction::Rollback { .. } | RolloutAction::Move { .. } | RolloutAction::Cancel => &[],
         }
     }
 }
 
 #[derive(Clone, Debug, PartialEq, Deserialize, Serialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
-pub struct Member {
+pub struct TargetHost {
     /// The random ID that the host chose when it opted in.
     pub id: String,
     /// The address at which a control-plane node serves packages. Workers have none.
@@ -146,8 +146,8 @@ pub struct Member {
 
 #[derive(Clone, Debug, PartialEq, Deserialize, Serialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
-pub enum Action {
-    Apply(Change),
+pub enum RolloutAction {
+    Apply(ReleaseChange),
     /// Undoes the change with this [`ReleaseChange::id`] on the hosts where it was the last one.
     Rollback {
         change: String,
@@ -162,7 +162,7 @@ pub enum Action {
 
 #[derive(Clone, Debug, Default, PartialEq, Deserialize, Serialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
-pub struct Change {
+pub struct ReleaseChange {
     /// The version of the packages. Without one, each host keeps its version.
     pub version: Option<String>,
     pub packages: Vec<Package>,
@@ -170,7 +170,7 @@ pub struct Change {
     pub config: Option<String>,
 }
 
-impl Change {
+impl ReleaseChange {
     /// Returns an ID that stays the same if a stopped rollout is ordered again, so one rollback undoes it on all hosts.
     pub fn id(&self) -> String {
         hex::encode(&digest(&SHA256, json!([self.version, self.config]).to_string().as_bytes()).as_ref()[..8])
@@ -180,7 +180,7 @@ impl Change {
 #[derive(Clone, Debug, PartialEq, Deserialize, Serialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub(crate) struct Package {
-    pub format: Format,
+    pub format: PackageFormat,
     pub architecture: String,
     pub sha256: String,
     pub size: u64,
@@ -189,14 +189,14 @@ pub(crate) struct Package {
 /// How Coxswain is installed on a host.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Deserialize, Serialize)]
 #[serde(rename_all = "camelCase")]
-pub enum Format {
+pub enum PackageFormat {
     #[default]
     Tarball,
     Deb,
     Rpm,
 }
 
-impl fmt::Display for Format {
+impl fmt::Display for PackageFormat {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
             Self::Tarball => "tarball",
@@ -222,8 +222,8 @@ pub mod tests {
             cluster: "c".into(),
             sequence: 7,
             expires: Timestamp::MAX,
-            action: Action::Apply(Change { config: Some("a: b".into()), ..Change::default() }),
-            hosts: [("a".to_owned(), Member { id: "1".into(), control_plane: None })].into(),
+            action: RolloutAction::Apply(ReleaseChange { config: Some("a: b".into()), ..ReleaseChange::default() }),
+            hosts: [("a".to_owned(), TargetHost { id: "1".into(), control_plane: None })].into(),
             batch_size: 1,
             host_timeout: SignedDuration::from_mins(10),
             drain_timeout: None,
@@ -233,10 +233,10 @@ pub mod tests {
     #[test]
     fn an_order_needs_the_pinned_key_the_pinned_cluster_and_a_current_sequence() -> anyhow::Result<()> {
         let signed = key(1).sign(&order());
-        assert_eq!(signed.verify(&key(1).pin("c")?, 7)?, order());
+        assert_eq!(signed.verify(&key(1).trust_anchor("c")?, 7)?, order());
         for (seed, cluster, last, expected) in [(2, "c", 0, "not signed"), (1, "d", 0, "another"), (1, "c", 8, "older")]
         {
-            let error = signed.verify(&key(seed).pin(cluster)?, last).expect_err("refused");
+            let error = signed.verify(&key(seed).trust_anchor(cluster)?, last).expect_err("refused");
             assert!(error.to_string().contains(expected), "{error}");
         }
         Ok(())
@@ -244,8 +244,8 @@ pub mod tests {
 
     #[test]
     fn an_order_does_not_apply_to_a_host_that_opted_in_later() {
-        assert!(order().member("a", "1").is_some());
-        assert!(order().member("a", "2").is_none() && order().member("b", "1").is_none());
+        assert!(order().target_host("a", "1").is_some());
+        assert!(order().target_host("a", "2").is_none() && order().target_host("b", "1").is_none());
     }
 
     #[test]
@@ -254,7 +254,7 @@ pub mod tests {
         newer["notBefore"] = 1.into();
         let text = newer.to_string();
         let signature = hex::encode(key(1).0.sign(format!("{SIGNATURE_CONTEXT}{text}").as_bytes()));
-        let error = Signed { text, signature }.verify(&key(1).pin("c")?, 0).expect_err("refused");
+        let error = Signed { text, signature }.verify(&key(1).trust_anchor("c")?, 0).expect_err("refused");
         assert!(error.to_string().contains("does not support"), "{error}");
         Ok(())
     }
@@ -274,7 +274,7 @@ pub mod tests {
 
     #[test]
     fn no_change_to_the_text_or_the_signature_is_accepted() -> anyhow::Result<()> {
-        let (signed, pin, mut rng) = (key(1).sign(&order()), key(1).pin("c")?, StdRng::seed_from_u64(1));
+        let (signed, pin, mut rng) = (key(1).sign(&order()), key(1).trust_anchor("c")?, StdRng::seed_from_u64(1));
         for _ in 0..200 {
             let mut forged = signed.clone();
             let part = if rng.random() { &mut forged.text } else { &mut forged.signature };
@@ -286,9 +286,9 @@ pub mod tests {
 
     #[test]
     fn a_pin_that_parses_prints_the_same_and_is_one_shell_word() -> anyhow::Result<()> {
-        let (valid, mut rng) = (key(1).pin("0a-1b")?.to_string(), StdRng::seed_from_u64(2));
+        let (valid, mut rng) = (key(1).trust_anchor("0a-1b")?.to_string(), StdRng::seed_from_u64(2));
         let texts = (0..2000).map(|_| mutated(&valid, &mut rng));
-        let parsed = Vec::from_iter(texts.filter_map(|text| Some((text.parse::<Pin>().ok()?, text))));
+        let parsed = Vec::from_iter(texts.filter_map(|text| Some((text.parse::<TrustAnchor>().ok()?, text))));
         assert!((1..1000).contains(&parsed.len()));
         for (pin, text) in parsed {
             assert!(pin.to_string() == text && !text.contains([' ', ';', '"', 'é']), "{text}");

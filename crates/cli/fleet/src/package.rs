@@ -11,7 +11,7 @@ use host_setup::files::{self, PRIVATE};
 use host_setup::system;
 use ring::digest;
 
-use crate::order::{Format, Package};
+use crate::order::{Package, PackageFormat};
 
 const MAX_PACKAGE_BYTES: u64 = 1 << 30;
 const MAX_UNPACKED_BYTES: u64 = 2 << 30;
@@ -33,7 +33,7 @@ pub fn path(dir: &Path, package: &Package) -> anyhow::Result<PathBuf> {
 }
 
 /// Returns the SHA-256 and the length of what it copied.
-fn copy(mut from: impl Read, mut to: impl Write) -> io::Result<(String, u64)> {
+fn copy_and_hash(mut from: impl Read, mut to: impl Write) -> io::Result<(String, u64)> {
     let (mut hash, mut buffer, mut size) = (digest::Context::new(&digest::SHA256), vec![0; BUFFER_BYTES], 0);
     loop {
         let length = from.read(&mut buffer)?;
@@ -48,7 +48,7 @@ fn copy(mut from: impl Read, mut to: impl Write) -> io::Result<(String, u64)> {
 
 /// Copies no more than the package's size, and fails unless that has the package's digest.
 pub fn copy_verified(package: &Package, from: impl Read, to: impl Write) -> anyhow::Result<()> {
-    let (sha256, size) = copy(from.take(package.size), to)?;
+    let (sha256, size) = copy_and_hash(from.take(package.size), to)?;
     ensure!(size == package.size, "got only {size} of {} bytes", package.size);
     ensure!(sha256 == package.sha256, "the SHA-256 does not match the order");
     Ok(())
@@ -68,17 +68,17 @@ pub fn prune(dir: &Path, kept: &[Package]) -> anyhow::Result<()> {
 
 /// Checks that a file is a complete package of a release that can be managed by orders. Also returns its version.
 pub fn inspect(file: &Path) -> anyhow::Result<(Package, String)> {
-    let (sha256, size) = copy(File::open(file)?.take(MAX_PACKAGE_BYTES + 1), io::sink())?;
+    let (sha256, size) = copy_and_hash(File::open(file)?.take(MAX_PACKAGE_BYTES + 1), io::sink())?;
     ensure!(size <= MAX_PACKAGE_BYTES, "it is larger than {} MiB", MAX_PACKAGE_BYTES >> 20);
     let checksum = files::read(&files::suffixed(file, "sha256"))?;
     ensure!(checksum.is_none_or(|text| text.to_lowercase().starts_with(&sha256)), "it does not match its .sha256 file");
     let (mut version, mut architecture, mut has_agent) = (String::new(), String::new(), false);
-    let format = if magic(file)?.starts_with(b"!<arch>") {
+    let format = if read_magic_bytes(file)?.starts_with(b"!<arch>") {
         let file = std::path::absolute(file)?.to_string_lossy().into_owned();
         has_agent = system::run("dpkg-deb", &["--contents", &file])?.contains(AGENT_UNIT_FILE);
         version = system::run("dpkg-deb", &["--field", &file, "Version"])?;
         architecture = system::run("dpkg-deb", &["--field", &file, "Architecture"])?;
-        Format::Deb
+        PackageFormat::Deb
     } else {
         read_tarball(file, &mut |name, _, contents| {
             has_agent |= name.ends_with(AGENT_UNIT_FILE);
@@ -89,7 +89,7 @@ pub fn inspect(file: &Path) -> anyhow::Result<(Package, String)> {
             };
             contents.take(MAX_NAME_BYTES as u64 + 1).read_to_string(text).map(drop)
         })?;
-        Format::Tarball
+        PackageFormat::Tarball
     };
     let is_name = |text: &str| {
         (1..MAX_NAME_BYTES).contains(&text.len())
@@ -113,17 +113,17 @@ pub fn unpack(file: &Path, dir: &Path) -> anyhow::Result<()> {
     })
 }
 
-fn magic(file: &Path) -> io::Result<Vec<u8>> {
+fn read_magic_bytes(file: &Path) -> io::Result<Vec<u8>> {
     let mut start = Vec::new();
     File::open(file)?.take(8).read_to_end(&mut start).map(|_| start)
 }
 
 /// Receives a file's relative path, whether it is executable, and its contents.
-type Visitor<'a> = &'a mut dyn FnMut(&Path, bool, &mut dyn Read) -> io::Result<()>;
+type FileVisitor<'a> = &'a mut dyn FnMut(&Path, bool, &mut dyn Read) -> io::Result<()>;
 
 /// Decompresses with the programs that `install.sh` needs too. The workspace has no library for xz.
-fn read_tarball(file: &Path, visit: Visitor<'_>) -> anyhow::Result<()> {
-    let program = match magic(file)?[..] {
+fn read_tarball(file: &Path, visit: FileVisitor<'_>) -> anyhow::Result<()> {
+    let program = match read_magic_bytes(file)?[..] {
         [0x1f, 0x8b, ..] => "gzip",
         [0xfd, b'7', b'z', b'X', b'Z', ..] => "xz",
         _ => bail!("it is not a .tar.gz, .tar.xz or .deb file"),
@@ -141,7 +141,7 @@ fn read_tarball(file: &Path, visit: Visitor<'_>) -> anyhow::Result<()> {
 }
 
 /// Accepts only regular files and directories with plain relative paths, so nothing can lead out of a directory.
-fn read_tar(stream: impl Read, max_bytes: u64, visit: Visitor<'_>) -> anyhow::Result<()> {
+fn read_tar(stream: impl Read, max_bytes: u64, visit: FileVisitor<'_>) -> anyhow::Result<()> {
     let mut archive = tar::Archive::new(stream.take(max_bytes));
     for (index, entry) in archive.entries()?.enumerate() {
         ensure!(index < MAX_ENTRIES, "it has more than {MAX_ENTRIES} entries");
@@ -203,7 +203,7 @@ mod tests {
         for program in ["gzip", "xz"] {
             let (file, to) = (compressed(dir.path(), program, &RELEASE)?, dir.path().join(program));
             let (package, version) = inspect(&file)?;
-            assert_eq!((package.format, &*package.architecture, &*version), (Format::Tarball, "arm64", "2"));
+            assert_eq!((package.format, &*package.architecture, &*version), (PackageFormat::Tarball, "arm64", "2"));
             unpack(&file, &to)?;
             assert_eq!(files::text(to.join("systemd/kube-fleet.service"))?, "x");
             assert_eq!(to.join("version").metadata()?.permissions().mode() & 0o7122, 0o100);
@@ -255,8 +255,8 @@ mod tests {
 
     #[test]
     fn only_the_ordered_bytes_are_stored() -> anyhow::Result<()> {
-        let (dir, (sha256, size)) = (tempfile::tempdir()?, copy(&b"abc"[..], io::sink())?);
-        let package = Package { format: Format::Deb, architecture: String::new(), sha256, size };
+        let (dir, (sha256, size)) = (tempfile::tempdir()?, copy_and_hash(&b"abc"[..], io::sink())?);
+        let package = Package { format: PackageFormat::Deb, architecture: String::new(), sha256, size };
         for wrong in [&b"abd"[..], b"ab"] {
             assert!(store(dir.path(), &package, wrong).is_err() && files::is_empty(dir.path()));
         }

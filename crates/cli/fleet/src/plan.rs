@@ -7,15 +7,15 @@ use host_setup::{table, yaml};
 use serde_json::Value;
 
 use crate::cluster::Node;
-use crate::order::{Action, Change, Member, Package, Pin};
-use crate::report::{Report, Work};
+use crate::order::{Package, ReleaseChange, RolloutAction, TargetHost, TrustAnchor};
+use crate::report::{HostReport, HostTask};
 
 const SHARED_KINDS: [&str; 3] = ["ClusterConfiguration", "KubeletConfiguration", "KubeProxyConfiguration"];
 const MAX_CONFIG_BYTES: usize = 128 << 10;
 
 #[derive(Default)]
-pub struct Plan {
-    pub hosts: BTreeMap<String, Member>,
+pub struct RolloutPlan {
+    pub hosts: BTreeMap<String, TargetHost>,
     pub table: String,
     pub has_work: bool,
     /// The control-plane nodes that cannot take part. Workers must not get ahead of them.
@@ -32,7 +32,7 @@ pub(crate) fn printable(text: &str) -> String {
 }
 
 /// Returns the report of a host that can take orders, or why it cannot.
-pub fn report<'a>(pin: &Pin, node: &'a Node) -> anyhow::Result<&'a Report> {
+pub fn usable_report<'a>(pin: &TrustAnchor, node: &'a Node) -> anyhow::Result<&'a HostReport> {
     // Releases without the agent have no release number here. After a downgrade, their Node still has a report.
     ensure!(!node.kubelet_version.ends_with("+coxswain"), "it runs an older release: upgrade it by hand, then opt in");
     let report = node.report.as_ref().context("it has not opted in: run `kubeadm fleet enable` on it")?;
@@ -49,18 +49,21 @@ pub fn release(node: &Node) -> String {
     }
 }
 
-pub(crate) fn for_action(pin: &Pin, action: &Action, nodes: &[Node]) -> Plan {
-    let mut plan = Plan::default();
-    let encrypts = matches!(action, Action::Apply(Change { config: Some(config), .. }) if enables_wireguard(config));
+pub(crate) fn plan_rollout(pin: &TrustAnchor, action: &RolloutAction, nodes: &[Node]) -> RolloutPlan {
+    let mut plan = RolloutPlan::default();
+    let encrypts =
+        matches!(action, RolloutAction::Apply(ReleaseChange { config: Some(config), .. }) if enables_wireguard(config));
     let mut rows = Vec::new();
     for node in nodes {
-        let text = match report(pin, node).and_then(|report| Ok((report, report.installation.work(action)?))) {
+        let text = match usable_report(pin, node)
+            .and_then(|report| Ok((report, report.installation.required_task(action)?)))
+        {
             Ok((report, work)) => {
                 plan.hosts
-                    .insert(node.name.clone(), Member { id: report.id.clone(), control_plane: node.control_plane });
-                plan.has_work |= work != Work::Nothing;
+                    .insert(node.name.clone(), TargetHost { id: report.id.clone(), control_plane: node.control_plane });
+                plan.has_work |= work != HostTask::Nothing;
                 let running = report.installation.release.rsplit_once('-').map_or("", |(version, _)| version);
-                let is_older = matches!(work, Work::Apply { version, .. } if sort_key(version) < sort_key(running));
+                let is_older = matches!(work, HostTask::Apply { version, .. } if sort_key(version) < sort_key(running));
                 plan.is_downgrade |= is_older;
                 plan.without_wireguard
                     .extend((encrypts && report.installation.lacks_wireguard).then(|| node.name.clone()));
@@ -74,7 +77,7 @@ pub(crate) fn for_action(pin: &Pin, action: &Action, nodes: &[Node]) -> Plan {
         };
         rows.push([node.name.clone(), node.role().to_owned(), release(node), printable(&text)]);
     }
-    Plan { table: table::render(["NODE", "ROLE", "RELEASE", "PLAN"], rows.into_iter()), ..plan }
+    RolloutPlan { table: table::render(["NODE", "ROLE", "RELEASE", "PLAN"], rows.into_iter()), ..plan }
 }
 
 /// Whether a release, which is named `VERSION-DIGEST`, has an older package than `other`.
@@ -86,13 +89,13 @@ pub fn is_older_release(release: &str, other: &str) -> bool {
 /// Orders versions by their numbers. A hyphen or a tilde starts a pre-release, which comes before the release.
 fn sort_key(version: &str) -> Vec<i128> {
     const PRE_RELEASE: i128 = -2;
-    const END: i128 = -1;
+    const END_OF_VERSION: i128 = -1;
     let mut key = Vec::new();
     for (index, part) in version.split(['-', '~']).enumerate() {
         key.extend((index > 0).then_some(PRE_RELEASE));
         key.extend(part.split(|c: char| !c.is_ascii_digit()).filter_map(|digits| digits.parse::<i128>().ok()));
     }
-    key.push(END);
+    key.push(END_OF_VERSION);
     key
 }
 
@@ -101,12 +104,12 @@ fn enables_wireguard(config: &str) -> bool {
     yaml::documents(config).into_iter().filter_map(parse).any(|document| document["podnet"]["mode"] == "wireguard")
 }
 
-fn describe(work: &Work<'_>) -> String {
+fn describe(work: &HostTask<'_>) -> String {
     match work {
-        Work::Nothing => "nothing to do".to_owned(),
-        Work::Move { to } => format!("move to Kubernetes {to}"),
-        Work::Rollback { to } => format!("roll back to {to}"),
-        Work::Apply { package, version, config } => {
+        HostTask::Nothing => "nothing to do".to_owned(),
+        HostTask::Move { to } => format!("move to Kubernetes {to}"),
+        HostTask::Rollback { to } => format!("roll back to {to}"),
+        HostTask::Apply { package, version, config } => {
             let settings = if config.is_some() { " with the new configuration" } else { "" };
             match package {
                 Some(package) => {
@@ -119,8 +122,9 @@ fn describe(work: &Work<'_>) -> String {
 }
 
 /// Combines inspected packages and their versions with a configuration file.
-pub fn change(inspected: Vec<(Package, String)>, config: Option<&str>) -> anyhow::Result<Change> {
-    let mut change = Change { config: config.map(shared_documents).transpose()?, ..Change::default() };
+pub fn build_change(inspected: Vec<(Package, String)>, config: Option<&str>) -> anyhow::Result<ReleaseChange> {
+    let mut change =
+        ReleaseChange { config: config.map(cluster_wide_documents).transpose()?, ..ReleaseChange::default() };
     for (package, version) in inspected {
         let first = change.version.get_or_insert_with(|| version.clone());
         ensure!(*first == version, "the packages have different versions: {first} and {version}");
@@ -133,7 +137,7 @@ pub fn change(inspected: Vec<(Package, String)>, config: Option<&str>) -> anyhow
 }
 
 /// Leaves out an InitConfiguration: it describes one host and can hold tokens, and every node can read the order.
-fn shared_documents(text: &str) -> anyhow::Result<String> {
+fn cluster_wide_documents(text: &str) -> anyhow::Result<String> {
     ensure!(text.len() <= MAX_CONFIG_BYTES, "the configuration is larger than {} KiB", MAX_CONFIG_BYTES >> 10);
     let mut kept = Vec::new();
     for document in yaml::documents(text) {
@@ -154,7 +158,7 @@ fn shared_documents(text: &str) -> anyhow::Result<String> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::order::Format;
+    use crate::order::PackageFormat;
     use crate::order::tests::key;
     use crate::report::tests::{installation, upgrade};
 
@@ -162,31 +166,32 @@ mod tests {
     fn hosts_that_cannot_take_part_are_named_and_left_out() -> anyhow::Result<()> {
         let node = |name: &str, seed, format| {
             let installation = installation(format, "amd64", "1");
-            let report = Some(Report { pin: key(seed).pin("c").ok(), installation, ..Report::default() });
+            let report =
+                Some(HostReport { pin: key(seed).trust_anchor("c").ok(), installation, ..HostReport::default() });
             Node { name: name.into(), report, ..Node::default() }
         };
         let nodes = [
-            Node { control_plane: Some([192, 0, 2, 1].into()), ..node("rpm", 1, Format::Rpm) },
-            node("fits", 1, Format::Tarball),
-            node("other", 2, Format::Tarball),
-            Node { report: None, ..node("out", 1, Format::Tarball) },
-            Node { kubelet_version: "\x1b+coxswain".into(), ..node("old", 1, Format::Tarball) },
+            Node { control_plane: Some([192, 0, 2, 1].into()), ..node("rpm", 1, PackageFormat::Rpm) },
+            node("fits", 1, PackageFormat::Tarball),
+            node("other", 2, PackageFormat::Tarball),
+            Node { report: None, ..node("out", 1, PackageFormat::Tarball) },
+            Node { kubelet_version: "\x1b+coxswain".into(), ..node("old", 1, PackageFormat::Tarball) },
         ];
-        let plan = for_action(&key(1).pin("c")?, &upgrade("2"), &nodes);
+        let plan = plan_rollout(&key(1).trust_anchor("c")?, &upgrade("2"), &nodes);
         assert_eq!(Vec::from_iter(plan.hosts.keys()), ["fits"]);
         assert_eq!(plan.blockers, ["rpm"]);
         let expected = [".rpm of 2", "install the amd64 tarball", "another key", "not opted in", "older release"];
         for (line, expected) in plan.table.lines().skip(1).zip(expected) {
             assert!(line.contains(expected) && !line.contains('\x1b'), "{line}");
         }
-        assert!(plan.has_work && !for_action(&key(1).pin("c")?, &upgrade("1"), &nodes).has_work);
+        assert!(plan.has_work && !plan_rollout(&key(1).trust_anchor("c")?, &upgrade("1"), &nodes).has_work);
         Ok(())
     }
 
-    fn plan_for(installation: crate::report::Installation, action: &Action) -> Plan {
-        let pin = key(1).pin("c").expect("a pin");
-        let report = Some(Report { pin: Some(pin.clone()), installation, ..Report::default() });
-        for_action(&pin, action, &[Node { name: "n".into(), report, ..Node::default() }])
+    fn plan_for(installation: crate::report::Installation, action: &RolloutAction) -> RolloutPlan {
+        let pin = key(1).trust_anchor("c").expect("a pin");
+        let report = Some(HostReport { pin: Some(pin.clone()), installation, ..HostReport::default() });
+        plan_rollout(&pin, action, &[Node { name: "n".into(), report, ..Node::default() }])
     }
 
     #[test]
@@ -194,7 +199,7 @@ mod tests {
         let ascending = ["0.2.0-rc.1", "0.2.0-rc.2", "0.2.0", "0.2.0+9.1", "0.2.0+10.0", "0.9", "0.10", "2"];
         for (from, running) in ascending.iter().enumerate() {
             for (to, version) in ascending.iter().enumerate() {
-                let mut installation = installation(Format::Tarball, "amd64", running);
+                let mut installation = installation(PackageFormat::Tarball, "amd64", running);
                 installation.release = format!("{running}-0a0a0a0a");
                 let plan = plan_for(installation, &upgrade(version));
                 let found = (plan.is_downgrade, plan.table.contains("DOWNGRADE"));
@@ -208,9 +213,12 @@ mod tests {
         for (mode, lacks, expected) in [("wireguard", true, 1), ("wireguard", false, 0), ("vxlan", true, 0)] {
             let config =
                 format!("kind: KubeletConfiguration\n---\nkind: ClusterConfiguration\npodnet: {{mode: {mode}}}");
-            let mut installation = installation(Format::Tarball, "amd64", "1");
+            let mut installation = installation(PackageFormat::Tarball, "amd64", "1");
             installation.lacks_wireguard = lacks;
-            let plan = plan_for(installation, &Action::Apply(Change { config: Some(config), ..Change::default() }));
+            let plan = plan_for(
+                installation,
+                &RolloutAction::Apply(ReleaseChange { config: Some(config), ..ReleaseChange::default() }),
+            );
             assert_eq!(plan.without_wireguard.len(), expected, "{mode} {lacks}");
         }
     }
@@ -219,11 +227,14 @@ mod tests {
     fn packages_must_have_one_version_and_differ_in_format_or_architecture() {
         let package = |architecture: &str, version: &str| {
             let package =
-                Package { format: Format::Deb, architecture: architecture.into(), sha256: "".into(), size: 0 };
+                Package { format: PackageFormat::Deb, architecture: architecture.into(), sha256: "".into(), size: 0 };
             (package, version.to_owned())
         };
         for (architecture, version, is_valid) in [("arm64", "2", true), ("arm64", "3", false), ("amd64", "2", false)] {
-            assert_eq!(change(vec![package("amd64", "2"), package(architecture, version)], None).is_ok(), is_valid);
+            assert_eq!(
+                build_change(vec![package("amd64", "2"), package(architecture, version)], None).is_ok(),
+                is_valid
+            );
         }
     }
 
@@ -231,8 +242,8 @@ mod tests {
     fn only_documents_for_all_hosts_enter_the_order() -> anyhow::Result<()> {
         let init = "kind: InitConfiguration\ncertificateKey: sesame\n";
         let shared = "kind: ClusterConfiguration\n---\nkind: KubeletConfiguration\n";
-        assert_eq!(shared_documents(&format!("{init}---\n{shared}"))?, shared);
-        assert!([init, "kind: JoinConfiguration", "a: ["].iter().all(|text| shared_documents(text).is_err()));
+        assert_eq!(cluster_wide_documents(&format!("{init}---\n{shared}"))?, shared);
+        assert!([init, "kind: JoinConfiguration", "a: ["].iter().all(|text| cluster_wide_documents(text).is_err()));
         Ok(())
     }
 }

@@ -3,13 +3,13 @@
 use anyhow::{bail, ensure};
 use serde::{Deserialize, Serialize};
 
-use crate::order::{Action, Format, Package, Pin};
+use crate::order::{Package, PackageFormat, RolloutAction, TrustAnchor};
 
 /// Only the host itself can write its report. Unknown fields are ignored, because hosts run different releases.
 #[derive(Clone, Debug, Default, PartialEq, Deserialize, Serialize)]
 #[serde(rename_all = "camelCase", default)]
-pub struct Report {
-    pub pin: Option<Pin>,
+pub struct HostReport {
+    pub pin: Option<TrustAnchor>,
     pub id: String,
     pub installation: Installation,
     /// The last order that the host accepted, to which `phase` and `message` belong.
@@ -39,7 +39,7 @@ pub enum Phase {
 #[derive(Clone, Debug, Default, PartialEq, Deserialize, Serialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct Installation {
-    pub format: Format,
+    pub format: PackageFormat,
     pub architecture: String,
     /// The version of the installed package, which need not be running.
     pub package_version: String,
@@ -64,7 +64,7 @@ pub struct Applied {
 }
 
 #[derive(Debug, PartialEq)]
-pub enum Work<'a> {
+pub enum HostTask<'a> {
     Nothing,
     /// Installs the package, if there is one, and applies the installed version.
     Apply {
@@ -82,27 +82,27 @@ pub enum Work<'a> {
 
 impl Installation {
     /// Returns what the host must do for an action, or why it cannot take part.
-    pub fn work<'a>(&'a self, action: &'a Action) -> anyhow::Result<Work<'a>> {
+    pub fn required_task<'a>(&'a self, action: &'a RolloutAction) -> anyhow::Result<HostTask<'a>> {
         let change = match action {
-            Action::Apply(change) => change,
-            Action::Rollback { change } => {
+            RolloutAction::Apply(change) => change,
+            RolloutAction::Rollback { change } => {
                 let applied = self.last_change.as_ref().filter(|applied| applied.change == *change);
-                return Ok(applied.map_or(Work::Nothing, |applied| Work::Rollback { to: &applied.from }));
+                return Ok(applied.map_or(HostTask::Nothing, |applied| HostTask::Rollback { to: &applied.from }));
             }
-            Action::Move { to } if self.kubernetes == *to => return Ok(Work::Nothing),
-            Action::Move { to } => {
+            RolloutAction::Move { to } if self.kubernetes == *to => return Ok(HostTask::Nothing),
+            RolloutAction::Move { to } => {
                 ensure!(!self.kubernetes.is_empty(), "it runs an older release: upgrade it first");
                 // `kubeadm upgrade apply` would also start the installed package, which nobody ordered.
                 let is_running = self.release.rsplit_once('-').is_some_and(|(it, _)| it == self.package_version);
                 ensure!(is_running && !self.is_interrupted, "it does not run its installed package: upgrade it first");
-                return Ok(Work::Move { to });
+                return Ok(HostTask::Move { to });
             }
-            Action::Cancel => return Ok(Work::Nothing),
+            RolloutAction::Cancel => return Ok(HostTask::Nothing),
         };
         let Some((running, _)) = self.release.rsplit_once('-') else { bail!("it has no active release") };
         let version = change.version.as_deref().unwrap_or(running);
         if version == running && change.config.is_none() && !self.is_interrupted {
-            return Ok(Work::Nothing);
+            return Ok(HostTask::Nothing);
         }
         let Self { format, architecture, package_version, .. } = self;
         let package = change.packages.iter().find(|one| one.format == *format && one.architecture == *architecture);
@@ -110,86 +110,93 @@ impl Installation {
         ensure!(
             package.is_some() || package_version == version,
             "it has version {package_version} installed: {} the {architecture} {format} of {version}",
-            if *format == Format::Rpm { "first install on it" } else { "also pass" }
+            if *format == PackageFormat::Rpm { "first install on it" } else { "also pass" }
         );
-        Ok(Work::Apply { package, version, config: change.config.as_deref() })
+        Ok(HostTask::Apply { package, version, config: change.config.as_deref() })
     }
 }
 
 #[cfg(test)]
 pub mod tests {
     use super::*;
-    use crate::order::Change;
+    use crate::order::ReleaseChange;
 
     #[test]
     fn a_host_moves_only_with_the_release_that_it_runs() {
-        let action = Action::Move { to: "1.37".into() };
+        let action = RolloutAction::Move { to: "1.37".into() };
         for (kubernetes, package, expected) in [
-            ("1.36", "1", Some(Work::Move { to: "1.37" })),
-            ("1.37 (partly)", "1", Some(Work::Move { to: "1.37" })),
-            ("1.37", "2", Some(Work::Nothing)),
+            ("1.36", "1", Some(HostTask::Move { to: "1.37" })),
+            ("1.37 (partly)", "1", Some(HostTask::Move { to: "1.37" })),
+            ("1.37", "2", Some(HostTask::Nothing)),
             ("1.36", "2", None),
             ("", "1", None),
         ] {
             let (kubernetes, release) = (kubernetes.into(), "1-0a0a0a0a".into());
             let host = Installation { kubernetes, release, package_version: package.into(), ..Installation::default() };
-            assert_eq!(host.work(&action).ok(), expected, "{host:?}");
+            assert_eq!(host.required_task(&action).ok(), expected, "{host:?}");
         }
     }
 
-    pub fn installation(format: Format, architecture: &str, installed: &str) -> Installation {
+    pub fn installation(format: PackageFormat, architecture: &str, installed: &str) -> Installation {
         let (architecture, package_version) = (architecture.to_owned(), installed.to_owned());
         Installation { format, architecture, package_version, release: "1-0a0a0a0a".into(), ..Default::default() }
     }
 
     /// An upgrade with tarballs for two architectures.
-    pub fn upgrade(version: &str) -> Action {
-        let tarball =
-            |name: &str| Package { format: Format::Tarball, architecture: name.into(), sha256: name.into(), size: 1 };
+    pub fn upgrade(version: &str) -> RolloutAction {
+        let tarball = |name: &str| Package {
+            format: PackageFormat::Tarball,
+            architecture: name.into(),
+            sha256: name.into(),
+            size: 1,
+        };
         let packages = vec![tarball("amd64"), tarball("arm64")];
-        Action::Apply(Change { version: Some(version.into()), packages, config: None })
+        RolloutAction::Apply(ReleaseChange { version: Some(version.into()), packages, config: None })
     }
 
     #[test]
     fn a_host_needs_the_package_of_its_format_and_architecture_unless_that_version_is_installed() {
         let action = upgrade("2");
         for (format, architecture, installed, expected) in [
-            (Format::Tarball, "arm64", "1", r#"sha256: "arm64""#),
-            (Format::Tarball, "amd64", "2", r#"sha256: "amd64""#),
-            (Format::Tarball, "riscv64", "1", "also pass the riscv64 tarball of 2"),
-            (Format::Deb, "amd64", "1", "also pass the amd64 .deb of 2"),
-            (Format::Rpm, "amd64", "1", "first install on it the amd64 .rpm of 2"),
-            (Format::Rpm, "amd64", "2", r#"package: None, version: "2""#),
+            (PackageFormat::Tarball, "arm64", "1", r#"sha256: "arm64""#),
+            (PackageFormat::Tarball, "amd64", "2", r#"sha256: "amd64""#),
+            (PackageFormat::Tarball, "riscv64", "1", "also pass the riscv64 tarball of 2"),
+            (PackageFormat::Deb, "amd64", "1", "also pass the amd64 .deb of 2"),
+            (PackageFormat::Rpm, "amd64", "1", "first install on it the amd64 .rpm of 2"),
+            (PackageFormat::Rpm, "amd64", "2", r#"package: None, version: "2""#),
         ] {
             let host = installation(format, architecture, installed);
-            let work = host.work(&action).map_or_else(|error| error.to_string(), |work| format!("{work:?}"));
+            let work = host.required_task(&action).map_or_else(|error| error.to_string(), |work| format!("{work:?}"));
             assert!(work.contains(expected), "{work}");
         }
     }
 
     #[test]
     fn a_host_at_the_version_does_nothing_unless_it_was_interrupted() -> anyhow::Result<()> {
-        let mut host = installation(Format::Tarball, "amd64", "3");
-        assert_eq!(host.work(&upgrade("1"))?, Work::Nothing);
+        let mut host = installation(PackageFormat::Tarball, "amd64", "3");
+        assert_eq!(host.required_task(&upgrade("1"))?, HostTask::Nothing);
         host.is_interrupted = true;
-        assert_ne!(host.work(&upgrade("1"))?, Work::Nothing);
+        assert_ne!(host.required_task(&upgrade("1"))?, HostTask::Nothing);
         Ok(())
     }
 
     #[test]
     fn new_settings_never_activate_a_package_that_is_only_installed() {
-        let action = Action::Apply(Change { config: Some("a".into()), ..Change::default() });
-        let expected = Work::Apply { package: None, version: "1", config: Some("a") };
-        assert_eq!(installation(Format::Deb, "amd64", "1").work(&action).ok(), Some(expected));
-        assert!(installation(Format::Deb, "amd64", "2").work(&action).is_err());
+        let action = RolloutAction::Apply(ReleaseChange { config: Some("a".into()), ..ReleaseChange::default() });
+        let expected = HostTask::Apply { package: None, version: "1", config: Some("a") };
+        assert_eq!(installation(PackageFormat::Deb, "amd64", "1").required_task(&action).ok(), Some(expected));
+        assert!(installation(PackageFormat::Deb, "amd64", "2").required_task(&action).is_err());
     }
 
     #[test]
     fn a_rollback_undoes_only_the_named_change() -> anyhow::Result<()> {
-        let mut host = installation(Format::Deb, "amd64", "1");
+        let mut host = installation(PackageFormat::Deb, "amd64", "1");
         host.last_change = Some(Applied { change: "a".into(), from: "0-x".into(), to: "1-x".into() });
-        assert_eq!(host.work(&Action::Rollback { change: "a".into() })?, Work::Rollback { to: "0-x" });
-        assert_eq!(host.work(&Action::Rollback { change: "b".into() })?, Work::Nothing);
+        assert_eq!(
+            host.required_task(&RolloutAction::Rollback { change: "a".into() })?,
+            HostTask::Rollback { to: "0-x" }
+        );
+        assert_eq!(host.required_task(&RolloutAction::Rollback { change: "b".into() })?, HostTask::Nothing);
         Ok(())
     }
 }

@@ -10,7 +10,7 @@ use std::collections::BTreeSet;
 use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
 
-use crate::order::{Action, Order};
+use crate::order::{Order, RolloutAction};
 use crate::report::Phase;
 
 /// The decisions made for one order. They are never reverted.
@@ -25,14 +25,14 @@ pub struct Rollout {
 
 impl Rollout {
     /// Whether a waiting host may start its step.
-    pub fn allows(&self, node: &str) -> bool {
+    pub fn may_start(&self, node: &str) -> bool {
         self.stopped_by.is_none() && self.turns.contains(node)
     }
 }
 
 /// A host that the order names and that is still in the cluster.
 #[derive(Clone, Debug)]
-pub struct Observed {
+pub struct ObservedHost {
     pub name: String,
     pub is_control_plane: bool,
     /// `Idle` until the host has accepted this order.
@@ -51,10 +51,10 @@ pub enum Progress {
     Expired,
 }
 
-pub fn progress(order: &Order, hosts: &[Observed], rollout: &Rollout, now: Timestamp) -> Progress {
+pub fn progress(order: &Order, hosts: &[ObservedHost], rollout: &Rollout, now: Timestamp) -> Progress {
     let failed = hosts.iter().find(|host| host.phase == Phase::Failed).map(|host| &host.name);
     match rollout.stopped_by.as_ref().or(failed) {
-        _ if order.action == Action::Cancel => Progress::Cancelled,
+        _ if order.action == RolloutAction::Cancel => Progress::Cancelled,
         Some(name) => Progress::StoppedBy(name.clone()),
         None if hosts.iter().all(|host| host.phase == Phase::Done) => Progress::Complete,
         None if now >= order.expires => Progress::Expired,
@@ -63,30 +63,30 @@ pub fn progress(order: &Order, hosts: &[Observed], rollout: &Rollout, now: Times
 }
 
 /// Returns the rollout with the next hosts allowed to start, or marked as stopped if a host has failed.
-pub fn decide(order: &Order, hosts: &[Observed], rollout: &Rollout, now: Timestamp) -> Rollout {
+pub fn advance_rollout(order: &Order, hosts: &[ObservedHost], rollout: &Rollout, now: Timestamp) -> Rollout {
     let mut next = rollout.clone();
     match progress(order, hosts, rollout, now) {
-        Progress::Ongoing => next.turns.extend(due(order, hosts, rollout, now)),
+        Progress::Ongoing => next.turns.extend(hosts_to_start(order, hosts, rollout, now)),
         Progress::StoppedBy(name) => next.stopped_by = Some(name),
         Progress::Complete | Progress::Cancelled | Progress::Expired => {}
     }
     next
 }
 
-fn due(order: &Order, hosts: &[Observed], rollout: &Rollout, now: Timestamp) -> Vec<String> {
+fn hosts_to_start(order: &Order, hosts: &[ObservedHost], rollout: &Rollout, now: Timestamp) -> Vec<String> {
     // Nodes that are not Ready may be the reason for a rollback.
     let is_healthy =
-        |host: &Observed| host.not_ready_since.is_none() || matches!(order.action, Action::Rollback { .. });
-    let has_turn = |host: &Observed| rollout.turns.contains(&host.name);
-    let is_pending = |host: &Observed| host.is_control_plane && host.phase != Phase::Done;
+        |host: &ObservedHost| host.not_ready_since.is_none() || matches!(order.action, RolloutAction::Rollback { .. });
+    let has_turn = |host: &ObservedHost| rollout.turns.contains(&host.name);
+    let is_pending = |host: &ObservedHost| host.is_control_plane && host.phase != Phase::Done;
 
     // A host counts against the batch size until it is done and Ready, and again if it stops being Ready.
     let holds_slot =
-        |host: &&Observed| host.is_running || (has_turn(host) && !(host.phase == Phase::Done && is_healthy(host)));
+        |host: &&ObservedHost| host.is_running || (has_turn(host) && !(host.phase == Phase::Done && is_healthy(host)));
     let mut busy = Vec::from_iter(hosts.iter().filter(holds_slot));
     // One lost host does not hold up the rollout. A second one does, because the change may be the cause.
     let is_lost =
-        |host: &Observed| host.not_ready_since.is_some_and(|since| now.duration_since(since) >= order.host_timeout);
+        |host: &ObservedHost| host.not_ready_since.is_some_and(|since| now.duration_since(since) >= order.host_timeout);
     if let Some(lost) = busy.iter().position(|host| is_lost(host) && !is_pending(host)) {
         busy.remove(lost);
     }
@@ -94,7 +94,7 @@ fn due(order: &Order, hosts: &[Observed], rollout: &Rollout, now: Timestamp) -> 
     let is_control_planes_turn = hosts.iter().any(is_pending);
     let slots = if is_control_planes_turn {
         // All control-plane nodes must be up, for quorum, and have the packages, so that any of them can serve those.
-        let is_prepared = |host: &Observed| is_healthy(host) && matches!(host.phase, Phase::Waiting | Phase::Done);
+        let is_prepared = |host: &ObservedHost| is_healthy(host) && matches!(host.phase, Phase::Waiting | Phase::Done);
         usize::from(busy.is_empty() && hosts.iter().filter(|host| host.is_control_plane).all(is_prepared))
     } else if busy.iter().any(|host| host.is_control_plane) {
         0
@@ -125,7 +125,7 @@ mod tests {
             let phase = phases["IFWRDX".find(&letters[..1]).expect("a phase")];
             let lost = letters.contains('l').then(|| now - order.host_timeout);
             rollout.turns.extend(letters.contains('t').then(|| name.to_owned()));
-            hosts.push(Observed {
+            hosts.push(ObservedHost {
                 name: name.into(),
                 is_control_plane: name.starts_with('c'),
                 phase,
@@ -133,7 +133,8 @@ mod tests {
                 not_ready_since: lost.or(letters.contains('n').then_some(now)),
             });
         }
-        Vec::from_iter(decide(order, &hosts, &rollout, now).turns.difference(&rollout.turns).cloned()).join(" ")
+        Vec::from_iter(advance_rollout(order, &hosts, &rollout, now).turns.difference(&rollout.turns).cloned())
+            .join(" ")
     }
 
     #[test]
@@ -160,7 +161,7 @@ mod tests {
 
     #[test]
     fn a_rollback_includes_nodes_that_are_not_ready() {
-        let order = Order { action: Action::Rollback { change: String::new() }, ..order() };
+        let order = Order { action: RolloutAction::Rollback { change: String::new() }, ..order() };
         for (hosts, expected) in [("c1:Wn c2:Wn", "c1"), ("c1:Wtl c2:W", ""), ("c1:Dtn w1:Wn w2:W", "w2")] {
             assert_eq!(new_turns(&order, hosts), expected, "{hosts}");
         }

@@ -9,13 +9,13 @@ use jiff::Timestamp;
 
 use crate::cluster::{self, Node, Published};
 use crate::host::Host;
-use crate::local::{State, Trust};
-use crate::order::{Action, Order, Pin};
+use crate::local::{State, TrustConfig};
+use crate::order::{Order, RolloutAction, TrustAnchor};
 use crate::plan::{self, printable};
 use crate::report::Phase;
 use crate::schedule::{self, Progress};
 
-const POLL: Duration = Duration::from_secs(2);
+const POLL_INTERVAL: Duration = Duration::from_secs(2);
 
 /// The cluster as an administrator's command sees it.
 pub struct Status {
@@ -26,19 +26,19 @@ pub struct Status {
 }
 
 impl Status {
-    pub fn fetch(host: &dyn Host, pin: &Pin) -> anyhow::Result<Self> {
+    pub fn fetch(host: &dyn Host, pin: &TrustAnchor) -> anyhow::Result<Self> {
         let (api, last_sequence) = (host.connect(None)?, State::read()?.sequence);
         let (published, nodes) = (Published::fetch(&api)?, cluster::nodes(host, &api)?);
         let order = published.signed.as_ref().map(|signed| {
             let order = signed.verify(pin, last_sequence)?;
-            let hosts = cluster::observe(&order, &nodes);
+            let hosts = cluster::observe_hosts(&order, &nodes);
             let progress = schedule::progress(&order, &hosts, &published.rollout, Timestamp::now());
             anyhow::Ok((order, progress))
         });
         Ok(Self { order: order.transpose(), published, nodes })
     }
 
-    pub fn current(&self) -> Option<&(Order, Progress)> {
+    pub fn current_order(&self) -> Option<&(Order, Progress)> {
         self.order.as_ref().ok()?.as_ref()
     }
 
@@ -49,12 +49,12 @@ impl Status {
             Err(error) => return format!("The published order is refused: {error:#}."),
         };
         let subject = match &order.action {
-            Action::Apply(change) => {
+            RolloutAction::Apply(change) => {
                 change.version.as_ref().map_or("The reconfiguration".to_owned(), |to| format!("The upgrade to {to}"))
             }
-            Action::Rollback { .. } => "The rollback".to_owned(),
-            Action::Move { to } => format!("This pass of the move to Kubernetes {to}"),
-            Action::Cancel => "The last order".to_owned(),
+            RolloutAction::Rollback { .. } => "The rollback".to_owned(),
+            RolloutAction::Move { to } => format!("This pass of the move to Kubernetes {to}"),
+            RolloutAction::Cancel => "The last order".to_owned(),
         };
         match progress {
             Progress::Ongoing => format!("{subject} is in progress, and expires at {:.0}.", order.expires),
@@ -68,13 +68,15 @@ impl Status {
         }
     }
 
-    fn state(&self, pin: &Pin, node: &Node) -> String {
-        let report = match plan::report(pin, node) {
+    fn describe_host(&self, pin: &TrustAnchor, node: &Node) -> String {
+        let report = match plan::usable_report(pin, node) {
             Ok(report) => report,
             Err(reason) => return format!("Unmanaged: {reason}"),
         };
-        let order =
-            self.current().map(|(order, _)| order).filter(|order| order.member(&node.name, &report.id).is_some());
+        let order = self
+            .current_order()
+            .map(|(order, _)| order)
+            .filter(|order| order.target_host(&node.name, &report.id).is_some());
         let state = match (&report.refusal, order) {
             (Some(reason), _) => format!("Refused the order: {reason}"),
             // Its last report may be from before a power cut.
@@ -90,8 +92,10 @@ impl Status {
         printable(&state) + if node.not_ready_since.is_some() { " (not Ready)" } else { "" }
     }
 
-    pub fn render(&self, pin: &Pin) -> String {
-        let row = |node: &Node| [node.name.clone(), node.role().to_owned(), plan::release(node), self.state(pin, node)];
+    pub fn render(&self, pin: &TrustAnchor) -> String {
+        let row = |node: &Node| {
+            [node.name.clone(), node.role().to_owned(), plan::release(node), self.describe_host(pin, node)]
+        };
         format!(
             "{}\n{}",
             self.headline(),
@@ -102,11 +106,11 @@ impl Status {
 
 /// The `Rollout` check of `kubeadm doctor`. Fails if the last order ended before all hosts were done.
 pub fn check(host: &dyn Host) -> anyhow::Result<String> {
-    let (Some(_), Ok(trust)) = (host.api_server(), Trust::read()) else {
+    let (Some(_), Ok(trust)) = (host.api_server(), TrustConfig::read()) else {
         return Ok("skipped: not a control-plane node that uses `kubeadm fleet`".to_owned());
     };
     let status = Status::fetch(host, &trust.pin)?;
-    match status.current() {
+    match status.current_order() {
         Some((_, Progress::StoppedBy(_) | Progress::Expired)) => bail!(status.headline()),
         _ => Ok(status.headline()),
     }
@@ -115,14 +119,14 @@ pub fn check(host: &dyn Host) -> anyhow::Result<String> {
 /// Prints each change of a host's state until the order ends. Fails unless it is complete.
 ///
 /// With `sequence`, it also fails if another order replaces that one.
-pub fn follow(host: &dyn Host, pin: &Pin, sequence: Option<u64>) -> anyhow::Result<()> {
+pub fn follow_rollout(host: &dyn Host, pin: &TrustAnchor, sequence: Option<u64>) -> anyhow::Result<()> {
     let mut shown = BTreeSet::<String>::new();
     loop {
         let lines = match Status::fetch(host, pin) {
             Ok(status) => {
-                match status.current().filter(|(order, _)| sequence.is_none_or(|own| own == order.sequence)) {
+                match status.current_order().filter(|(order, _)| sequence.is_none_or(|own| own == order.sequence)) {
                     Some((_, Progress::Ongoing)) => Vec::from_iter(
-                        status.nodes.iter().map(|node| format!("{}: {}", node.name, status.state(pin, node))),
+                        status.nodes.iter().map(|node| format!("{}: {}", node.name, status.describe_host(pin, node))),
                     ),
                     ended => {
                         print!("\n{}", status.render(pin));
@@ -139,6 +143,6 @@ pub fn follow(host: &dyn Host, pin: &Pin, sequence: Option<u64>) -> anyhow::Resu
         };
         lines.iter().filter(|line| !shown.contains(*line)).for_each(|line| println!("[fleet] {line}"));
         shown = BTreeSet::from_iter(lines);
-        std::thread::sleep(POLL);
+        std::thread::sleep(POLL_INTERVAL);
     }
 }

@@ -15,9 +15,9 @@ use jiff::Timestamp;
 
 use crate::cluster::Published;
 use crate::host::Host;
-use crate::local::{self, PACKAGES, State, Trust};
-use crate::order::{Action, Format, Order, Package};
-use crate::report::{Applied, Installation, Phase, Work};
+use crate::local::{self, PACKAGES, State, TrustConfig};
+use crate::order::{Order, Package, PackageFormat, RolloutAction};
+use crate::report::{Applied, HostTask, Installation, Phase};
 use crate::{drain, package};
 
 const WORK_DIR: &str = "/opt/coxswain/fleet/step";
@@ -25,21 +25,21 @@ const ROLLBACK_BACKUP: &str = "/var/lib/kubeadm/snapshots/before-rollback.tar";
 /// Limits the attempts of a step that keeps crashing the host.
 const MAX_ATTEMPTS: u32 = 3;
 const MAX_MESSAGE_CHARS: usize = 500;
-const RETRY: Duration = Duration::from_secs(2);
+const RETRY_DELAY: Duration = Duration::from_secs(2);
 const UNCORDON_TIMEOUT: Duration = Duration::from_secs(120);
 
 #[derive(Debug, thiserror::Error)]
 #[error("the rollout was stopped, cancelled or has expired")]
-struct Withdrawn;
+struct RolloutWithdrawn;
 
-struct Step<'a> {
+struct HostUpgrade<'a> {
     host: &'a dyn Host,
-    trust: Trust,
+    trust: TrustConfig,
     state: State,
 }
 
 pub fn run(host: &dyn Host) -> anyhow::Result<()> {
-    let mut step = Step { host, trust: Trust::read()?, state: State::read()? };
+    let mut step = HostUpgrade { host, trust: TrustConfig::read()?, state: State::read()? };
     ensure!(step.state.phase == Phase::Running, "it is not this host's turn");
     step.state.attempts += 1;
     step.set_message("starting")?;
@@ -50,46 +50,49 @@ pub fn run(host: &dyn Host) -> anyhow::Result<()> {
             if host.api_server().is_none() {
                 package::prune(PACKAGES.as_ref(), &[]).unwrap_or_else(|error| eprintln!("warning: {error:#}"));
             }
-            step.state.enter(Phase::Done, "")
+            step.state.set_phase(Phase::Done, "")
         }
-        Err(error) if error.is::<Withdrawn>() => step.state.enter(Phase::Waiting, ""),
+        Err(error) if error.is::<RolloutWithdrawn>() => step.state.set_phase(Phase::Waiting, ""),
         Err(error) => {
             eprintln!("error: {error:#}");
-            step.state.enter(Phase::Failed, &shortened(&format!("{error:#}")))
+            step.state.set_phase(Phase::Failed, &truncate_message(&format!("{error:#}")))
         }
     }
 }
 
-fn shortened(message: &str) -> String {
+fn truncate_message(message: &str) -> String {
     message.chars().take(MAX_MESSAGE_CHARS).collect()
 }
 
-impl Step<'_> {
+impl HostUpgrade<'_> {
     fn installation(&self) -> Installation {
         self.trust.installation(&self.state)
     }
 
     fn set_message(&mut self, message: &str) -> anyhow::Result<()> {
-        let message = shortened(message);
+        let message = truncate_message(message);
         if message != self.state.message {
             println!("[fleet] {message}");
         }
-        self.state.enter(Phase::Running, &message)
+        self.state.set_phase(Phase::Running, &message)
     }
 
     fn execute_order(&mut self) -> anyhow::Result<()> {
         ensure!(self.state.attempts <= MAX_ATTEMPTS, "the step was interrupted {MAX_ATTEMPTS} times");
         let signed = self.state.order.as_ref().context("no order was accepted")?;
         let order = signed.verify(&self.trust.pin, self.state.sequence).context("refused the order")?;
-        ensure!(order.member(self.host.node_name(), &self.state.id).is_some(), "the order does not name this host");
+        ensure!(
+            order.target_host(self.host.node_name(), &self.state.id).is_some(),
+            "the order does not name this host"
+        );
 
         // Once an earlier attempt has begun to switch releases, the step finishes whatever the cluster says.
         let mut installation = self.installation();
         let has_begun = self.state.attempts > 1
             && (installation.is_interrupted || installation.release != self.state.release_before);
         installation.is_interrupted |= has_begun;
-        let work = installation.work(&order.action)?;
-        if work == Work::Nothing {
+        let work = installation.required_task(&order.action)?;
+        if work == HostTask::Nothing {
             return Ok(());
         }
         if !has_begun {
@@ -97,7 +100,7 @@ impl Step<'_> {
             self.drain(&order)?;
         }
         files::remove(WORK_DIR).and_then(|()| files::private_dir(WORK_DIR.as_ref()))?;
-        if let Work::Apply { package: Some(package), version, .. } = work {
+        if let HostTask::Apply { package: Some(package), version, .. } = work {
             self.set_message(&format!("installing {version}"))?;
             self.install(package)?;
         }
@@ -105,19 +108,19 @@ impl Step<'_> {
             self.wait(&order, Duration::MAX, "waiting for the store", &|step, _| step.host.check_store())?;
         }
         match (work, &order.action) {
-            (Work::Apply { version, config, .. }, Action::Apply(change)) => {
+            (HostTask::Apply { version, config, .. }, RolloutAction::Apply(change)) => {
                 let outcome = self.apply(version, config);
-                self.record(change.id());
+                self.record_change(change.id());
                 outcome
             }
-            (Work::Rollback { to }, _) => {
+            (HostTask::Rollback { to }, _) => {
                 self.set_message(&format!("rolling back to {to}"))?;
                 if !has_begun && self.host.api_server().is_some() {
                     self.kubeadm(&["backup", ROLLBACK_BACKUP])?;
                 }
                 self.kubeadm(&["upgrade", "rollback"])
             }
-            (Work::Move { to }, _) => {
+            (HostTask::Move { to }, _) => {
                 self.set_message(&format!("moving to Kubernetes {to}"))?;
                 self.kubeadm(&["upgrade", "apply", &format!("v{to}"), "--yes", "--ignore-stored-config"])
             }
@@ -135,19 +138,19 @@ impl Step<'_> {
     ) -> anyhow::Result<()> {
         let started = Instant::now();
         loop {
-            ensure!(Timestamp::now() < order.expires, Withdrawn);
+            ensure!(Timestamp::now() < order.expires, RolloutWithdrawn);
             let outcome = self.host.connect(None).and_then(|api| {
                 let Published { signed, rollout, .. } = Published::fetch(&api)?;
-                ensure!(signed == self.state.order && rollout.allows(self.host.node_name()), Withdrawn);
+                ensure!(signed == self.state.order && rollout.may_start(self.host.node_name()), RolloutWithdrawn);
                 attempt(self, &api)
             });
             match outcome {
-                Err(error) if !error.is::<Withdrawn>() && started.elapsed() < limit => {
+                Err(error) if !error.is::<RolloutWithdrawn>() && started.elapsed() < limit => {
                     self.set_message(&format!("{activity}: {error:#}"))?
                 }
                 outcome => return outcome.with_context(|| format!("timed out {activity}")),
             }
-            std::thread::sleep(RETRY);
+            std::thread::sleep(RETRY_DELAY);
         }
     }
 
@@ -171,7 +174,7 @@ impl Step<'_> {
             return Err(error.context("the stored package is corrupt"));
         }
         match package.format {
-            Format::Tarball => {
+            PackageFormat::Tarball => {
                 let dir = Path::new(WORK_DIR).join("release");
                 let prefix =
                     self.trust.package_dir.ancestors().nth(2).context("cannot find the installation prefix")?;
@@ -179,8 +182,8 @@ impl Step<'_> {
                 execute(Command::new("sh").arg(dir.join("install.sh")).arg("--prefix").arg(prefix))?;
                 files::remove(dir)
             }
-            Format::Deb => execute(Command::new("dpkg").arg("--install").arg(file)),
-            Format::Rpm => bail!("this release cannot install an .rpm"),
+            PackageFormat::Deb => execute(Command::new("dpkg").arg("--install").arg(file)),
+            PackageFormat::Rpm => bail!("this release cannot install an .rpm"),
         }
     }
 
@@ -205,8 +208,8 @@ impl Step<'_> {
     }
 
     /// Remembers the change if it has made another release active.
-    fn record(&mut self, change: String) {
-        if let (Some(from), Some(to)) = (local::release("previous"), local::release("current"))
+    fn record_change(&mut self, change: String) {
+        if let (Some(from), Some(to)) = (local::linked_release("previous"), local::linked_release("current"))
             && to != self.state.release_before
         {
             self.state.last_change = Some(Applied { change, from, to });
@@ -234,12 +237,12 @@ fn execute(command: &mut Command) -> anyhow::Result<()> {
     let output = output.with_context(|| format!("cannot run {}", command.get_program().display()))?;
     let errors = String::from_utf8_lossy(&output.stderr);
     eprint!("{errors}");
-    ensure!(output.status.success(), "{} ({})", summary(&errors), output.status);
+    ensure!(output.status.success(), "{} ({})", error_summary(&errors), output.status);
     Ok(())
 }
 
 /// Returns a program's error message in one line. kubeadm's can follow, and include, a failed daemon's own errors.
-fn summary(errors: &str) -> String {
+fn error_summary(errors: &str) -> String {
     let start =
         ["error: upgrade failed", "error: the upgrade and", "error: "].iter().find_map(|text| errors.find(text));
     let message = start.map_or(errors, |start| &errors[start + "error: ".len()..]);
@@ -254,8 +257,8 @@ mod tests {
     fn the_summary_starts_with_kubeadms_own_error() {
         let errors =
             "[rollback] kubelet failed to start:\nerror: no\nerror: upgrade failed and was rolled back:\nerror: no\n";
-        assert_eq!(summary(errors), "upgrade failed and was rolled back: error: no");
-        assert_eq!(summary("warning: a\nerror: b\n"), "b");
-        assert_eq!(summary("killed\n"), "killed");
+        assert_eq!(error_summary(errors), "upgrade failed and was rolled back: error: no");
+        assert_eq!(error_summary("warning: a\nerror: b\n"), "b");
+        assert_eq!(error_summary("killed\n"), "killed");
     }
 }

@@ -100,14 +100,14 @@ impl Client {
         let mut stream = StreamOwned::new(ClientConnection::new(Arc::new(config), source.into())?, socket);
         stream.write_all(package.sha256.as_bytes())?;
         stream.flush()?;
-        package::store(PACKAGES.as_ref(), package, Deadline(stream, Instant::now() + TRANSFER_TIMEOUT))
+        package::store(PACKAGES.as_ref(), package, DeadlineReader(stream, Instant::now() + TRANSFER_TIMEOUT))
     }
 }
 
 /// A reader that fails after a point in time, so that a slow server cannot block the agent forever.
-struct Deadline<R>(R, Instant);
+struct DeadlineReader<R>(R, Instant);
 
-impl<R: std::io::Read> std::io::Read for Deadline<R> {
+impl<R: std::io::Read> std::io::Read for DeadlineReader<R> {
     fn read(&mut self, buffer: &mut [u8]) -> std::io::Result<usize> {
         match self.0.read(buffer) {
             _ if Instant::now() > self.1 => Err(std::io::ErrorKind::TimedOut.into()),

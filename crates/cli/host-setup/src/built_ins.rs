@@ -13,22 +13,22 @@ const SERVICES: &str = "/api/v1/namespaces/kube-system/services";
 const SLICES: &str = "/apis/discovery.k8s.io/v1/namespaces/kube-system/endpointslices";
 const DNS_SLICES: &str = "labelSelector=kubernetes.io/service-name%3Dkube-dns";
 const DAEMON_SETS: &str = "/apis/apps/v1/namespaces/kube-system/daemonsets";
-const CLASSES: &str = "/apis/storage.k8s.io/v1/storageclasses";
+const STORAGE_CLASSES_PATH: &str = "/apis/storage.k8s.io/v1/storageclasses";
 const METRICS_API: &str = "/apis/apiregistration.k8s.io/v1/apiservices/v1beta1.metrics.k8s.io";
-const MIGRATOR_BINDING: &str =
+const STORAGE_MIGRATOR_BINDING: &str =
     "/apis/rbac.authorization.k8s.io/v1/clusterrolebindings/system:controller:storage-version-migrator-controller";
 const METRICS_V1_API: &str = "/apis/apiregistration.k8s.io/v1/apiservices/v1.metrics.k8s.io";
 /// Earlier releases created this role, whose name metrics-server and prometheus-adapter use too.
-const OLD_READER: &str = "/apis/rbac.authorization.k8s.io/v1/clusterroles/system:aggregated-metrics-reader";
+const OLD_METRICS_ROLE: &str = "/apis/rbac.authorization.k8s.io/v1/clusterroles/system:aggregated-metrics-reader";
 const MANAGED_BY: &str = "endpointslice.kubernetes.io/managed-by";
 const IS_DEFAULT: &str = "storageclass.kubernetes.io/is-default-class";
 const IS_DEFAULT_BETA: &str = "storageclass.beta.kubernetes.io/is-default-class";
 /// Marks the built-in StorageClass while another class is the default in its place.
-const YIELDED: &str = "addons.coxswain.io/default-class-yielded";
+const DEFAULT_YIELDED_ANNOTATION: &str = "addons.coxswain.io/default-class-yielded";
 
 /// The built-ins that the administrator has disabled.
 #[derive(Clone, Copy, Debug, Default)]
-pub struct Disabled {
+pub struct DisabledAddons {
     /// Whether cluster DNS is disabled.
     pub dns: bool,
     /// Whether the metrics API is disabled.
@@ -38,8 +38,8 @@ pub struct Disabled {
 /// Applies the objects of the built-ins, except those that are replaced, and deletes those that are disabled.
 ///
 /// Objects that an add-on has taken over are never changed or deleted. If admission refuses some writes, the others
-/// are still made, and the error is [`AdmissionRefused`].
-pub fn apply(api: &Api, objects: &[Value], disabled: Disabled) -> anyhow::Result<()> {
+/// are still made, and the error is [`Refused`].
+pub fn apply(api: &Api, objects: &[Value], disabled: DisabledAddons) -> anyhow::Result<()> {
     let dns_service = objects.iter().find(|one| one["kind"] == "Service" && one["metadata"]["name"] == "kube-dns");
     let serves_dns = match dns_service.filter(|_| !disabled.dns) {
         Some(service) => !is_dns_address_taken(api, service)?,
@@ -59,7 +59,7 @@ pub fn apply(api: &Api, objects: &[Value], disabled: Disabled) -> anyhow::Result
     let applied_v1 = v1.iter().filter(|_| live_v1.as_ref().is_none_or(is_built_in_api));
     let applied = objects.iter().filter(is_wanted).chain(applied_v1).map(|object| api.apply(object).map(drop));
     let applied = Refused::try_all(applied);
-    let refused = Refused::catch(applied)?.map(|refused| Err(refused.into()));
+    let refused = Refused::from_result(applied)?.map(|refused| Err(refused.into()));
     let mut obsolete = Vec::new();
     if disabled.dns {
         let dns = Dns::fetch(api)?;
@@ -70,15 +70,15 @@ pub fn apply(api: &Api, objects: &[Value], disabled: Disabled) -> anyhow::Result
         obsolete.push(METRICS_V1_API.to_owned());
     }
     // After a move back to 1.36, nothing needs this permission to list and patch every resource.
-    if api.find(MIGRATOR_BINDING)?.is_some() && api.find("/apis/storagemigration.k8s.io")?.is_none() {
-        obsolete.push(MIGRATOR_BINDING.to_owned());
+    if api.find(STORAGE_MIGRATOR_BINDING)?.is_some() && api.find("/apis/storagemigration.k8s.io")?.is_none() {
+        obsolete.push(STORAGE_MIGRATOR_BINDING.to_owned());
     }
     if disabled.metrics {
         obsolete.extend(owns_metrics_api.then(|| METRICS_API.to_owned()));
         obsolete.extend([SERVICES, SLICES].map(|list| format!("{list}/kube-metrics")));
     }
-    if api.find(OLD_READER)?.is_some_and(|role| is_old_reader(&role)) && !is_old_reader_bound(api)? {
-        obsolete.push(OLD_READER.to_owned());
+    if api.find(OLD_METRICS_ROLE)?.is_some_and(|role| is_old_metrics_role(&role)) && !is_old_role_bound(api)? {
+        obsolete.push(OLD_METRICS_ROLE.to_owned());
     }
     let deleted = obsolete.iter().map(|path| api.delete(path).map(drop));
     Refused::try_all(refused.into_iter().chain(deleted).chain(std::iter::once_with(|| reconcile(api))))
@@ -111,27 +111,27 @@ fn has_selector(service: &Value) -> bool {
 }
 
 /// Recognizes the role that we created. Add-ons' roles of that name have further labels, and list pods first.
-fn is_old_reader(role: &Value) -> bool {
+fn is_old_metrics_role(role: &Value) -> bool {
     let rule =
         json!({"apiGroups": ["metrics.k8s.io"], "resources": ["nodes", "pods"], "verbs": ["get", "list", "watch"]});
     role["rules"] == json!([rule]) && role["metadata"]["labels"].as_object().is_some_and(|labels| labels.len() == 3)
 }
 
 /// Bindings need the role on older API servers, during an upgrade and after a rollback.
-fn is_old_reader_bound(api: &Api) -> anyhow::Result<bool> {
+fn is_old_role_bound(api: &Api) -> anyhow::Result<bool> {
     let list = |plural: &str| api.list(&format!("/apis/rbac.authorization.k8s.io/v1/{plural}"));
     let bindings = [list("clusterrolebindings")?, list("rolebindings")?];
     Ok(bindings.iter().flatten().any(|binding| binding["roleRef"]["name"] == "system:aggregated-metrics-reader"))
 }
 
 /// Returns the watch requests whose events trigger [`reconcile`].
-pub fn watches() -> [String; 4] {
+pub fn watch_urls() -> [String; 4] {
     let (api_services, metrics) = METRICS_API.rsplit_once('/').unwrap_or_default();
     let watch = "watch=true&timeoutSeconds=1800";
     [
         format!("{SERVICES}?{watch}&fieldSelector=metadata.name%3Dkube-dns"),
         format!("{SLICES}?{watch}&{DNS_SLICES}"),
-        format!("{CLASSES}?{watch}"),
+        format!("{STORAGE_CLASSES_PATH}?{watch}"),
         format!("{api_services}?{watch}&fieldSelector=metadata.name%3D{metrics}"),
     ]
 }
@@ -147,7 +147,7 @@ pub fn reconcile(api: &Api) -> anyhow::Result<()> {
     if dns.selects_pods() {
         monitoring::remove_dns(api)?;
     }
-    if dns.slice().is_some() && !dns.wants_slice() {
+    if dns.slice().is_some() && !dns.needs_host_slice() {
         api.delete(&format!("{SLICES}/kube-dns"))?;
         tracing::info!(target: "kubeadm::built_ins", "removed the host endpoints of kube-dns, because its Service has ready pods or was deleted");
     }
@@ -157,8 +157,8 @@ pub fn reconcile(api: &Api) -> anyhow::Result<()> {
     {
         api.delete(METRICS_V1_API)?;
     }
-    if let Some(patch) = default_class_patch(&api.list(CLASSES)?) {
-        api.merge(&format!("{CLASSES}/local"), &patch)?;
+    if let Some(patch) = default_class_patch(&api.list(STORAGE_CLASSES_PATH)?) {
+        api.merge(&format!("{STORAGE_CLASSES_PATH}/local"), &patch)?;
     }
     Ok(())
 }
@@ -217,7 +217,7 @@ impl Dns {
     /// The ready endpoints other than the built-in servers on hosts.
     pub fn ready_pods(&self) -> impl Iterator<Item = &Value> {
         let pods = self.slices.iter().filter(|slice| !is_built_in(slice)).flat_map(|slice| each(&slice["endpoints"]));
-        pods.filter(|pod| pod["conditions"]["ready"] != false && !monitoring::is_target(pod))
+        pods.filter(|pod| pod["conditions"]["ready"] != false && !monitoring::is_placeholder_pod(pod))
     }
 
     /// Whether the Service selects the built-in DNS pods, and no add-on's pod is ready to replace them.
@@ -232,7 +232,7 @@ impl Dns {
 
     /// Whether the built-in slice should exist. After an add-on adds a selector, it stays until the first pod is ready.
     /// With the built-in DNS pods, it returns whenever none of them is ready.
-    pub fn wants_slice(&self) -> bool {
+    pub fn needs_host_slice(&self) -> bool {
         let Some(service) = &self.service else { return false };
         !has_selector(service) || ((self.slice().is_some() || self.uses_pods()) && self.ready_pods().next().is_none())
     }
@@ -250,8 +250,8 @@ fn default_class_patch(classes: &[Value]) -> Option<Value> {
                 || class["metadata"]["creationTimestamp"].as_str() >= ours["metadata"]["creationTimestamp"].as_str())
     });
     let annotations = match is_replaced {
-        true if has(ours, IS_DEFAULT) => json!({IS_DEFAULT: "false", YIELDED: "true"}),
-        false if has(ours, YIELDED) => json!({IS_DEFAULT: "true", YIELDED: null}),
+        true if has(ours, IS_DEFAULT) => json!({IS_DEFAULT: "false", DEFAULT_YIELDED_ANNOTATION: "true"}),
+        false if has(ours, DEFAULT_YIELDED_ANNOTATION) => json!({IS_DEFAULT: "true", DEFAULT_YIELDED_ANNOTATION: null}),
         _ => return None,
     };
     Some(json!({"metadata": {"resourceVersion": ours["metadata"]["resourceVersion"], "annotations": annotations}}))
@@ -275,7 +275,7 @@ mod tests {
             (None, vec![ours()], false, false),
         ] {
             let dns = Dns { service, slices };
-            assert_eq!((dns.wants_slice(), dns.is_built_in_only()), (wants_slice, is_built_in_only), "{dns:?}");
+            assert_eq!((dns.needs_host_slice(), dns.is_built_in_only()), (wants_slice, is_built_in_only), "{dns:?}");
         }
     }
 
@@ -293,7 +293,7 @@ mod tests {
             let service = Some(json!({"metadata": metadata, "spec": {"selector": {"k8s-app": app}}}));
             let slices = vec![json!({"endpoints": [{"targetRef": {"name": pod}, "conditions": {"ready": ready}}]})];
             let dns = Dns { service, slices };
-            assert_eq!((dns.uses_pods(), dns.wants_slice()), (uses_pods, wants_slice), "{dns:?}");
+            assert_eq!((dns.uses_pods(), dns.needs_host_slice()), (uses_pods, wants_slice), "{dns:?}");
         }
     }
 
@@ -316,8 +316,8 @@ mod tests {
             (IS_DEFAULT, "2027", IS_DEFAULT_BETA, Some("false")),
             (IS_DEFAULT, "2025", IS_DEFAULT, None),
             (IS_DEFAULT, "2027", "other", None),
-            (YIELDED, "2027", IS_DEFAULT, None),
-            (YIELDED, "2027", "other", Some("true")),
+            (DEFAULT_YIELDED_ANNOTATION, "2027", IS_DEFAULT, None),
+            (DEFAULT_YIELDED_ANNOTATION, "2027", "other", Some("true")),
             ("other", "2027", "other", None),
         ] {
             let patch = default_class_patch(&[class("local", "2026", ours), class("csi", year, theirs)]);

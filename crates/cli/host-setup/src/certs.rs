@@ -10,9 +10,9 @@ use jiff::{SignedDuration, Timestamp};
 use pki::authority::{AUTHORITY_LIFETIME, LEAF_LIFETIME};
 use pki::key::Algorithm;
 use pki::layout::{self, Ca, Certificate, Cluster, Kubeconfig};
-use pki::{Authority, Facts, Leaf, Pair, inspect};
+use pki::{Authority, CertAndKey, CertificateInfo, Leaf, inspect};
 
-use crate::files::{self, PRIVATE, PUBLIC, suffixed};
+use crate::files::{self, PRIVATE, PUBLIC_MODE, suffixed};
 
 /// The directories of certificates and kubeconfigs.
 #[derive(Clone, Debug)]
@@ -25,7 +25,7 @@ pub struct Dirs {
 
 /// When an existing leaf certificate is reissued.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Renew {
+pub enum RenewalPolicy {
     /// When three fifths of its lifetime have passed, or it no longer matches the configuration.
     Due,
     /// On every call.
@@ -34,7 +34,7 @@ pub enum Renew {
 
 /// The certificates and kubeconfigs that one host needs.
 #[derive(Clone, Debug)]
-pub struct Wanted {
+pub struct RequiredCredentials {
     /// The directories of the files.
     pub dirs: Dirs,
     /// The cluster's name in kubeconfigs.
@@ -53,21 +53,21 @@ pub struct Wanted {
 }
 
 /// Issues a leaf certificate, with a CA's key or through a CSR.
-pub(crate) type Issue<'a> = &'a dyn Fn(Ca, &Leaf) -> anyhow::Result<Pair>;
+pub(crate) type IssueCertificate<'a> = &'a dyn Fn(Ca, &Leaf) -> anyhow::Result<CertAndKey>;
 
-impl Wanted {
+impl RequiredCredentials {
     /// Adds the files that it writes to `written`. Kubeconfigs come first, because the node's own is used to request
     /// the rest.
     pub fn ensure(
         &self,
-        issue: Issue<'_>,
-        renew: Renew,
+        issue: IssueCertificate<'_>,
+        renew: RenewalPolicy,
         now: Timestamp,
         written: &mut Vec<PathBuf>,
     ) -> anyhow::Result<()> {
         let bundle = |ca: Ca| files::text(suffixed(&self.dirs.certs.join(ca.path()), "crt"));
-        let kept = |pair: Option<Pair>, leaf, bundle: &str| {
-            pair.filter(|pair| renew == Renew::Due && is_reusable(pair, leaf, bundle, now, self.is_signer))
+        let kept = |pair: Option<CertAndKey>, leaf, bundle: &str| {
+            pair.filter(|pair| renew == RenewalPolicy::Due && is_reusable(pair, leaf, bundle, now, self.is_signer))
         };
         // A failure to renew one must not let the others expire.
         let mut outcomes = Vec::from_iter(self.kubeconfigs.iter().map(|Kubeconfig { file, leaf }| {
@@ -77,7 +77,7 @@ impl Wanted {
                 None => issue(Ca::Cluster, leaf)
                     .with_context(|| format!("cannot issue the client certificate for {file}"))?,
             };
-            let text = pki::kubeconfig::render_among(
+            let text = pki::kubeconfig::render_with_fallbacks(
                 &self.cluster,
                 &self.server,
                 &self.others,
@@ -85,16 +85,16 @@ impl Wanted {
                 &leaf.common_name,
                 &pair,
             );
-            written.extend(files::ensure(&path, &text, PRIVATE)?.then_some(path));
+            written.extend(files::write_if_changed(&path, &text, PRIVATE)?.then_some(path));
             Ok(())
         }));
         outcomes.extend(self.certificates.iter().map(|Certificate { path, ca, leaf }| {
             let base = self.dirs.certs.join(path);
             // If its key is missing, the certificate is reissued with the same SANs.
             let key_pem = files::read_lossy(&suffixed(&base, "key"))?.unwrap_or_default();
-            let old = files::read_lossy(&suffixed(&base, "crt"))?.map(|cert_pem| Pair { cert_pem, key_pem });
+            let old = files::read_lossy(&suffixed(&base, "crt"))?.map(|cert_pem| CertAndKey { cert_pem, key_pem });
             if kept(old.clone(), leaf, &bundle(*ca)?).is_none() {
-                let leaf = with_names_of(old.filter(|_| path == "apiserver"), leaf);
+                let leaf = with_sans_of(old.filter(|_| path == "apiserver"), leaf);
                 write_pair(&base, &issue(*ca, &leaf).with_context(|| format!("cannot issue certificate {path}"))?)?;
                 written.push(suffixed(&base, "crt"));
             }
@@ -105,23 +105,23 @@ impl Wanted {
 }
 
 /// Returns the canonical form of an IP address or a DNS name.
-pub fn canonical(name: &str) -> String {
+pub fn canonical_san(name: &str) -> String {
     name.parse::<IpAddr>().map_or_else(|_| name.to_ascii_lowercase(), |address| address.to_string())
 }
 
 /// Whether a certificate for `given` is valid for `name`. A wildcard matches one label.
-pub fn covers(given: &str, name: &str) -> bool {
-    let (given, name) = (canonical(given), canonical(name));
+pub fn san_matches(given: &str, name: &str) -> bool {
+    let (given, name) = (canonical_san(given), canonical_san(name));
     given == name || name.split_once('.').is_some_and(|(_, parent)| given.strip_prefix("*.") == Some(parent))
 }
 
 /// Keeps the SANs of the old certificate, as upstream does. A name that `init phase certs` added is not in the
 /// configuration.
-fn with_names_of(old: Option<Pair>, leaf: &Leaf) -> Leaf {
+fn with_sans_of(old: Option<CertAndKey>, leaf: &Leaf) -> Leaf {
     let had = old.and_then(|old| inspect::facts(&old.cert_pem).ok()).into_iter().flat_map(|facts| facts.names);
     let mut seen = BTreeSet::new();
     Leaf {
-        names: leaf.names.iter().cloned().chain(had).filter(|name| seen.insert(canonical(name))).collect(),
+        names: leaf.names.iter().cloned().chain(had).filter(|name| seen.insert(canonical_san(name))).collect(),
         ..leaf.clone()
     }
 }
@@ -132,7 +132,7 @@ pub fn signer(
     algorithm: Algorithm,
     lifetime: SignedDuration,
     now: Timestamp,
-) -> impl Fn(Ca, &Leaf) -> anyhow::Result<Pair> + use<> {
+) -> impl Fn(Ca, &Leaf) -> anyhow::Result<CertAndKey> + use<> {
     let certs = dirs.certs.clone();
     move |ca, leaf| Ok(load_ca(&certs, ca, now)?.with_key_algorithm(algorithm).issue_for(leaf, lifetime, now)?)
 }
@@ -182,7 +182,7 @@ pub fn upstream_name(path: &str) -> String {
 pub fn ensure_all(dirs: &Dirs, cluster: &Cluster, now: Timestamp) -> anyhow::Result<Vec<PathBuf>> {
     let mut written = ensure_cas(dirs, &Ca::ALL, Algorithm::default(), AUTHORITY_LIFETIME, now)?;
     service_account_keys(dirs, Algorithm::default(), &mut written)?;
-    let wanted = Wanted {
+    let wanted = RequiredCredentials {
         dirs: dirs.clone(),
         cluster: cluster.name.clone(),
         server: cluster.server.clone(),
@@ -191,7 +191,7 @@ pub fn ensure_all(dirs: &Dirs, cluster: &Cluster, now: Timestamp) -> anyhow::Res
         kubeconfigs: layout::kubeconfigs(cluster),
         certificates: layout::certificates(cluster),
     };
-    wanted.ensure(&signer(dirs, Algorithm::default(), LEAF_LIFETIME, now), Renew::Due, now, &mut written)?;
+    wanted.ensure(&signer(dirs, Algorithm::default(), LEAF_LIFETIME, now), RenewalPolicy::Due, now, &mut written)?;
     Ok(written)
 }
 
@@ -201,7 +201,7 @@ pub struct Expiration {
     /// The certificate's path below the directory without its extension, or the kubeconfig's file name.
     pub name: String,
     /// The subject and validity of the certificate.
-    pub facts: Facts,
+    pub facts: CertificateInfo,
 }
 
 impl Expiration {
@@ -243,9 +243,9 @@ fn expiration(dirs: &Dirs, path: &Path) -> anyhow::Result<Option<Expiration>> {
 }
 
 /// Whether an existing certificate can be kept. It must be signed by the first CA of the bundle.
-fn is_reusable(pair: &Pair, leaf: &Leaf, bundle: &str, now: Timestamp, is_signer: bool) -> bool {
+fn is_reusable(pair: &CertAndKey, leaf: &Leaf, bundle: &str, now: Timestamp, is_signer: bool) -> bool {
     let Ok(facts) = inspect::facts(&pair.cert_pem) else { return false };
-    let set = |names: &[String]| names.iter().map(|name| canonical(name)).collect::<BTreeSet<_>>();
+    let set = |names: &[String]| names.iter().map(|name| canonical_san(name)).collect::<BTreeSet<_>>();
     facts.common_name == leaf.common_name
         && facts.organizations.first() == leaf.organization.as_ref()
         && set(&leaf.names).is_subset(&set(&facts.names))
@@ -257,7 +257,7 @@ fn is_reusable(pair: &Pair, leaf: &Leaf, bundle: &str, now: Timestamp, is_signer
 }
 
 /// Whether the key matches the certificate. A pair that cannot be parsed here is useless to the daemons too.
-pub fn key_matches(pair: &Pair) -> bool {
+pub fn key_matches(pair: &CertAndKey) -> bool {
     pki::key::pkcs8(pair.key_pem.as_bytes()).is_ok() && pair.is_matched()
 }
 
@@ -274,7 +274,7 @@ pub fn service_account_keys(dirs: &Dirs, algorithm: Algorithm, written: &mut Vec
         return Ok(());
     }
     let (private_pem, public_pem) = pki::authority::service_account_keys_with(algorithm)?;
-    files::write(&public, &public_pem, PUBLIC)?;
+    files::write(&public, &public_pem, PUBLIC_MODE)?;
     files::write(&key, &private_pem, PRIVATE)?;
     written.push(key);
     Ok(())
@@ -282,18 +282,18 @@ pub fn service_account_keys(dirs: &Dirs, algorithm: Algorithm, written: &mut Vec
 
 /// Reads a certificate and its key. A certificate without its key is an error. A key alone is left by an interrupted
 /// run, and counts as missing.
-pub fn read_pair(base: &Path) -> anyhow::Result<Option<Pair>> {
+pub fn read_pair(base: &Path) -> anyhow::Result<Option<CertAndKey>> {
     let (cert, key) = (suffixed(base, "crt"), suffixed(base, "key"));
     match (files::read(&cert)?, files::read(&key)?) {
-        (Some(cert_pem), Some(key_pem)) => Ok(Some(Pair { cert_pem, key_pem })),
+        (Some(cert_pem), Some(key_pem)) => Ok(Some(CertAndKey { cert_pem, key_pem })),
         (None, _) => Ok(None),
         (Some(_), None) => bail!("{} exists, but its key {} is missing", cert.display(), key.display()),
     }
 }
 
-fn write_pair(base: &Path, pair: &Pair) -> anyhow::Result<()> {
+fn write_pair(base: &Path, pair: &CertAndKey) -> anyhow::Result<()> {
     files::write(&suffixed(base, "key"), &pair.key_pem, PRIVATE)?;
-    files::write(&suffixed(base, "crt"), &pair.cert_pem, PUBLIC)
+    files::write(&suffixed(base, "crt"), &pair.cert_pem, PUBLIC_MODE)
 }
 
 /// Returns the decoded value of a base64 field in a kubeconfig.
@@ -304,8 +304,8 @@ pub fn data(kubeconfig: &str, name: &str) -> Option<String> {
 }
 
 /// Returns the client certificate and key that a kubeconfig embeds.
-pub fn embedded(kubeconfig: &str) -> Option<Pair> {
-    Some(Pair { cert_pem: data(kubeconfig, "client-certificate")?, key_pem: data(kubeconfig, "client-key")? })
+pub fn embedded(kubeconfig: &str) -> Option<CertAndKey> {
+    Some(CertAndKey { cert_pem: data(kubeconfig, "client-certificate")?, key_pem: data(kubeconfig, "client-key")? })
 }
 
 #[cfg(test)]

@@ -5,11 +5,11 @@ use std::path::PathBuf;
 /// The plugin directories of Debian, of upstream's archives, and of Fedora and SUSE.
 pub const STANDARD_DIRS: [&str; 3] = ["/usr/lib/cni", "/opt/cni/bin", "/usr/libexec/cni"];
 /// The plugins that every pod needs.
-pub const REQUIRED: [&str; 4] = ["bridge", "host-local", "loopback", "portmap"];
+pub const REQUIRED_PLUGINS: [&str; 4] = ["bridge", "host-local", "loopback", "portmap"];
 
 /// Finds a directory with the required plugins: a standard one, or else one that containerd's configuration names.
-pub fn find() -> Option<PathBuf> {
-    let is_complete = |dir: &PathBuf| REQUIRED.iter().all(|plugin| dir.join(plugin).is_file());
+pub fn find_plugin_dir() -> Option<PathBuf> {
+    let is_complete = |dir: &PathBuf| REQUIRED_PLUGINS.iter().all(|plugin| dir.join(plugin).is_file());
     STANDARD_DIRS.into_iter().map(PathBuf::from).find(is_complete).or_else(|| {
         let dump = crate::system::run("containerd", &["config", "dump"]).ok()?;
         configured_dirs(&dump).into_iter().find(is_complete)

@@ -1,7 +1,7 @@
 //! The flags of the daemons that both kubeadm and local clusters run, and the kubelet's configuration. Pure.
 //!
 //! Each daemon has one method of [`Cluster`], and each difference between the two kinds of cluster is a match on
-//! [`ClusterKind`]. Callers add only what the other kind lacks: users' settings, and a local cluster's ports and
+//! [`Kind`]. Callers add only what the other kind lacks: users' settings, and a local cluster's ports and
 //! directories.
 //!
 //! A change here reaches existing clusters. kubeadm compares its files byte for byte, so even the order of flags
@@ -177,7 +177,7 @@ impl Cluster {
             Kind::Kubeadm { certificate_validity, .. } => (Some(format!("{}s", certificate_validity.as_secs())), true),
             Kind::Local { has_nodes } => (None, has_nodes),
         };
-        self.leader_elected("controller-manager")
+        self.leader_election_flags("controller-manager")
             .with("use-service-account-credentials", "true")
             .with("controllers", "*,bootstrap-signer-controller,token-cleaner-controller")
             .with("root-ca-file", self.pki("ca.crt"))
@@ -192,11 +192,11 @@ impl Cluster {
 
     /// kube-scheduler.
     pub fn scheduler(&self) -> Flags {
-        self.leader_elected("scheduler")
+        self.leader_election_flags("scheduler")
     }
 
     /// The flags that the scheduler and the controller manager share. Both authenticate requests for metrics.
-    fn leader_elected(&self, name: &str) -> Flags {
+    fn leader_election_flags(&self, name: &str) -> Flags {
         let address = match self.kind {
             Kind::Kubeadm { monitoring: false, .. } => LOOPBACK,
             _ => self.bind_address(self.address),

@@ -44,13 +44,13 @@ impl DnsPods {
         for document in crate::yaml::documents(MANIFEST) {
             let mut object: Value = daemon::config::yaml(&document).expect("the built-in manifest is valid");
             if object["kind"] == "DaemonSet" {
-                self.fill(&mut object["spec"]["template"]);
+                self.fill_pod_template(&mut object["spec"]["template"]);
             }
             objects.push(object);
         }
     }
 
-    fn fill(&self, template: &mut Value) {
+    fn fill_pod_template(&self, template: &mut Value) {
         let any = if self.ipv6 { "[::]" } else { "0.0.0.0" };
         let mut args = self.args.clone();
         args.retain(|arg| !HOST_FLAGS.contains(&arg.split('=').next().unwrap_or_default()));

@@ -10,7 +10,7 @@ use anyhow::Context;
 /// The file mode of private keys and kubeconfigs.
 pub const PRIVATE: u32 = 0o600;
 /// The file mode of certificates.
-pub const PUBLIC: u32 = 0o644;
+pub const PUBLIC_MODE: u32 = 0o644;
 
 /// Writes a file atomically: to a temporary file that is synced and then renamed.
 pub fn write(path: &Path, contents: &str, mode: u32) -> anyhow::Result<()> {
@@ -41,7 +41,7 @@ pub fn write_with(
 }
 
 /// Returns the file that [`write`] was creating, if `path` is one of its temporary files.
-pub fn target_of_draft(path: &Path) -> Option<PathBuf> {
+pub fn target_of_temp_file(path: &Path) -> Option<PathBuf> {
     let (target, process) = path.to_str()?.strip_suffix(".new")?.rsplit_once('.')?;
     process.parse::<u32>().is_ok().then(|| target.into())
 }
@@ -54,7 +54,7 @@ pub fn private_dir(path: &Path) -> anyhow::Result<()> {
 }
 
 /// Writes the file unless it already has these contents. Returns whether it was written.
-pub fn ensure(path: &Path, contents: &str, mode: u32) -> anyhow::Result<bool> {
+pub fn write_if_changed(path: &Path, contents: &str, mode: u32) -> anyhow::Result<bool> {
     let differs = read_lossy(path)?.as_deref() != Some(contents);
     if differs {
         write(path, contents, mode)?;

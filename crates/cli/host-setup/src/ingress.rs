@@ -43,7 +43,7 @@ pub fn apply(api: &Api, crd_dir: &Path, settings: &Settings) -> anyhow::Result<V
         let gateway_classes = api.find("/apis/gateway.networking.k8s.io/v1/gatewayclasses")?.unwrap_or_default();
         classes.iter().chain(each(&gateway_classes["items"])).try_for_each(check_class)?;
     }
-    let warning = match crds::load(&crds::missing(api)?, crd_dir) {
+    let warning = match crds::load(&crds::missing_crds(api)?, crd_dir) {
         Ok(missing) => crds::create(api, &missing).map(|()| None)?,
         Err(error) => Some(format!("Gateway API is not enabled, only Ingress: {error:#}")),
     };
@@ -54,7 +54,7 @@ pub fn apply(api: &Api, crd_dir: &Path, settings: &Settings) -> anyhow::Result<V
             object["metadata"]["annotations"][IS_DEFAULT] = "true".into();
         }
         if object["kind"] == "DaemonSet" {
-            object["metadata"]["annotations"][image::APPLIED] = choice.applied.as_str().into();
+            object["metadata"]["annotations"][image::APPLIED_IMAGE_ANNOTATION] = choice.applied.as_str().into();
             object["spec"]["template"]["spec"]["containers"][0]["image"] = choice.image.as_str().into();
         }
         if object["metadata"]["name"] == NAME || api.find(&path_of(&object))?.is_none() {
@@ -67,7 +67,9 @@ pub fn apply(api: &Api, crd_dir: &Path, settings: &Settings) -> anyhow::Result<V
 
 /// Whether [`apply`] would replace the image of a running Traefik with the pinned one.
 pub fn moves_to_pinned_image(api: &Api) -> anyhow::Result<bool> {
-    let moves = |live: Value| image::of(&live) != Some(IMAGE) && image::choose(None, Some(&live), false).image == IMAGE;
+    let moves = |live: Value| {
+        image::current_image(&live) != Some(IMAGE) && image::choose(None, Some(&live), false).image == IMAGE
+    };
     Ok(api.find(DAEMON_SET)?.is_some_and(moves))
 }
 

@@ -31,8 +31,8 @@ const IGNORED_IF_ZERO: [&str; 7] = [
 ];
 
 /// Rewrites a duration such as `PT90S` or `1min 30s` in Go's syntax.
-pub fn duration(text: &mut String) {
-    if gosyntax::duration::signed(text).is_err()
+pub fn migrate_duration(text: &mut String) {
+    if gosyntax::duration::parse_signed(text).is_err()
         && let Ok(parsed) = text.parse::<SignedDuration>()
     {
         let sign = if parsed.is_negative() { "-" } else { "" };
@@ -41,10 +41,10 @@ pub fn duration(text: &mut String) {
 }
 
 /// Migrates the value of a daemon's flag. `name` has no leading dashes.
-pub fn flag(daemon: &str, name: &str, value: &mut String) {
+pub fn migrate_flag(daemon: &str, name: &str, value: &mut String) {
     let is_duration = ["duration", "deadline", "period", "timeout"].iter().any(|word| name.contains(word));
     match (daemon, name.replace('_', "-").as_str()) {
-        ("kube-scheduler" | "kube-proxy", _) if is_duration => duration(value),
+        ("kube-scheduler" | "kube-proxy", _) if is_duration => migrate_duration(value),
         ("kube-apiserver", "apiserver-count") if matches!(value.parse::<usize>(), Ok(0) | Err(_)) => {
             *value = "1".into()
         }
@@ -66,14 +66,14 @@ pub fn arguments(daemon: &str, arguments: &mut [String]) {
     for argument in arguments {
         let Some((name, value)) = argument.split_once('=') else { continue };
         let mut value = value.to_owned();
-        flag(daemon, name.trim_start_matches('-'), &mut value);
+        migrate_flag(daemon, name.trim_start_matches('-'), &mut value);
         *argument = format!("{name}={value}");
     }
 }
 
 /// Migrates the fields of a `KubeletConfiguration`.
-pub fn kubelet(fields: &mut Map<String, Value>) {
-    feature_gates(fields);
+pub fn migrate_kubelet_config(fields: &mut Map<String, Value>) {
+    migrate_feature_gates(fields);
     let has_policy = !matches!(fields.get("topologyManagerPolicy").and_then(Value::as_str), None | Some("" | "none"));
     fields.retain(|field, value| {
         let was_fatal = has_policy && field == "topologyManagerScope";
@@ -89,19 +89,19 @@ fn kubelet_accepts(field: &str, value: &Value) -> bool {
 }
 
 /// Migrates the fields of a `KubeProxyConfiguration`.
-pub fn proxy(fields: &mut Map<String, Value>) {
-    feature_gates(fields);
+pub fn migrate_proxy_config(fields: &mut Map<String, Value>) {
+    migrate_feature_gates(fields);
     for (name, value) in fields.values_mut().filter_map(Value::as_object_mut).flatten() {
         if let Value::String(text) = value
             && (name.ends_with("Period") || name.ends_with("Timeout"))
         {
-            duration(text);
+            migrate_duration(text);
         }
     }
 }
 
 /// Gates that were not a map were ignored. A value could be any of Go's spellings of a boolean, or else meant false.
-fn feature_gates(fields: &mut Map<String, Value>) {
+fn migrate_feature_gates(fields: &mut Map<String, Value>) {
     match fields.get_mut("featureGates") {
         Some(Value::Object(gates)) => {
             gates.retain(|_, value| value != "");
@@ -127,8 +127,8 @@ mod tests {
     fn durations_keep_their_length() {
         for text in ["PT90S", "1h 30m", "2 hours, 1 sec", "PT0S", "-PT1.000001001S", "1min ago", "PT8760H"] {
             let mut migrated = text.to_owned();
-            duration(&mut migrated);
-            assert_eq!(gosyntax::duration::signed(&migrated).ok(), Some(text.parse().expect(text)), "{migrated}");
+            migrate_duration(&mut migrated);
+            assert_eq!(gosyntax::duration::parse_signed(&migrated).ok(), Some(text.parse().expect(text)), "{migrated}");
         }
     }
 
@@ -158,19 +158,22 @@ mod tests {
             "enableSystemLogQuery": 0, "topologyManagerScope": "Pod", "topologyManagerPolicyOptions": [],
             "memoryThrottlingFactor": 2, "cpuCFSQuotaPeriod": 0, "reservedMemory": {}, "memoryReservationPolicy": 0,
         });
-        assert_eq!(migrated(kubelet, stored), json!({"featureGates": {"A": true, "B": false, "C": true}}));
+        assert_eq!(
+            migrated(migrate_kubelet_config, stored),
+            json!({"featureGates": {"A": true, "B": false, "C": true}})
+        );
         let kept = json!({
             "tracing": {"endpoint": ""}, "makeIPTablesUtilChains": false, "topologyManagerScope": "Pod",
             "memoryThrottlingFactor": 0.9, "memorySwap": {}, "memoryReservationPolicy": "TieredReservation",
             "topologyManagerPolicyOptions": {"prefer-closest-numa-nodes": true}, "topologyManagerPolicy": "typo",
         });
-        assert_eq!(migrated(kubelet, kept.clone()), kept);
+        assert_eq!(migrated(migrate_kubelet_config, kept.clone()), kept);
     }
 
     #[test]
     fn kube_proxy_keeps_its_periods_and_timeouts() {
         let stored = json!({"featureGates": [], "ipvs": {"syncPeriod": "PT9S"}, "conntrack": {"udpTimeout": "1m 5s"}});
         let expected = json!({"ipvs": {"syncPeriod": "9s"}, "conntrack": {"udpTimeout": "1m5s"}});
-        assert_eq!(migrated(proxy, stored), expected);
+        assert_eq!(migrated(migrate_proxy_config, stored), expected);
     }
 }

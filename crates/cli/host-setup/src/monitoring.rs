@@ -9,23 +9,23 @@ use crate::rest::{Api, Refused, path_of};
 pub const IMAGE: &str = "localhost/coxswain/pause:installed";
 const MANIFEST: &str = include_str!("../../../../deploy/kubeadm/metrics-target.yaml");
 const PREFIX: &str = "coxswain-metrics-";
-const DNS: Target = Target { label: "k8s-app", value: "kube-dns", is_on_workers: false };
-const TARGETS: [Target; 5] = [
-    Target { label: "component", value: "etcd", is_on_workers: false },
-    Target { label: "component", value: "kube-controller-manager", is_on_workers: false },
-    Target { label: "component", value: "kube-scheduler", is_on_workers: false },
-    Target { label: "k8s-app", value: "kube-proxy", is_on_workers: true },
+const DNS: ScrapeTarget = ScrapeTarget { label: "k8s-app", value: "kube-dns", is_on_workers: false };
+const TARGETS: [ScrapeTarget; 5] = [
+    ScrapeTarget { label: "component", value: "etcd", is_on_workers: false },
+    ScrapeTarget { label: "component", value: "kube-controller-manager", is_on_workers: false },
+    ScrapeTarget { label: "component", value: "kube-scheduler", is_on_workers: false },
+    ScrapeTarget { label: "k8s-app", value: "kube-proxy", is_on_workers: true },
     DNS,
 ];
 
 /// A daemon, with the label that upstream's pod has.
-struct Target {
+struct ScrapeTarget {
     label: &'static str,
     value: &'static str,
     is_on_workers: bool,
 }
 
-impl Target {
+impl ScrapeTarget {
     fn daemon_set(&self) -> Value {
         let text = MANIFEST.replace("${NAME}", &format!("{PREFIX}{}", self.value));
         let mut object: Value = daemon::config::yaml(&text).expect("the built-in manifest is valid");
@@ -65,7 +65,7 @@ pub(crate) fn remove_dns(api: &Api) -> anyhow::Result<()> {
 }
 
 /// Whether an endpoint of an EndpointSlice is one of these pods.
-pub(crate) fn is_target(endpoint: &Value) -> bool {
+pub(crate) fn is_placeholder_pod(endpoint: &Value) -> bool {
     endpoint["targetRef"]["name"].as_str().is_some_and(|name| name.starts_with(PREFIX))
 }
 

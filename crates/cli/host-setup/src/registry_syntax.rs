@@ -18,7 +18,7 @@ pub fn parse_url(text: &str) -> Option<Url> {
 }
 
 /// The address of a URL, if it is on a loopback interface.
-pub fn loopback(url: &str) -> Option<SocketAddr> {
+pub fn loopback_address(url: &str) -> Option<SocketAddr> {
     let url = parse_url(url)?;
     let address: IpAddr = match url.host()? {
         Host::Domain("localhost") => Ipv4Addr::LOCALHOST.into(),
@@ -61,7 +61,7 @@ pub fn endpoint(host: &str) -> &str {
 }
 
 /// The host and port of a URL as they are written. containerd looks up credentials by this text.
-pub fn written_authority(url: &str) -> &str {
+pub fn raw_host_port(url: &str) -> &str {
     url.split('/').nth(2).unwrap_or_default()
 }
 
@@ -77,7 +77,7 @@ pub fn hosts_toml(
     let server = host.map(|host| format!("https://{}", endpoint(host)));
     let own_tls = host.and_then(tls).unwrap_or_default();
     let mut text = match host {
-        Some(host) if insecure || loopback(host).is_some() => {
+        Some(host) if insecure || loopback_address(host).is_some() => {
             format!("server = {}\n", quote(&format!("http://{}", endpoint(host))))
         }
         _ => server.as_ref().map(|server| format!("server = {}\n{own_tls}", quote(server))).unwrap_or_default(),
@@ -88,7 +88,7 @@ pub fn hosts_toml(
         let tls = if Some(url) == server.as_ref() {
             Some(own_tls.clone())
         } else {
-            tls(written_authority(url)).or_else(|| tls(&parsed.as_ref()?[Position::BeforeHost..Position::AfterPort]))
+            tls(raw_host_port(url)).or_else(|| tls(&parsed.as_ref()?[Position::BeforeHost..Position::AfterPort]))
         };
         let _ = writeln!(text, "\n[host.{}]\ncapabilities = [\"pull\", \"resolve\"]", quote(url));
         // containerd would append `/v2` to a path such as that of a Harbor proxy project, `/v2/PROJECT`.

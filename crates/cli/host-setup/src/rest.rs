@@ -14,8 +14,8 @@ use http_body_util::BodyExt as _;
 use jiff::Timestamp;
 use serde_json::Value;
 
-pub use self::refusal::of_kubelet as refusal_of_kubelet;
-pub use self::refusal::{NodeProbe, Refused};
+pub use self::refusal::probe_kubelet_writes as refusal_of_kubelet;
+pub use self::refusal::{NodeAdmissionProbe, Refused};
 use crate::system::RUNTIME;
 
 /// The time limit of one request.
@@ -34,7 +34,7 @@ pub struct Api {
     client: client::kube::Client,
     /// The time limit of one request.
     timeout: Duration,
-    /// The time that is left of [`Api::with_write_time_limit`].
+    /// The time that is left of [`Api::with_write_limit`].
     write_limit: Option<Mutex<Duration>>,
     /// The configuration of the client, for connections that upgrade.
     context: Option<Box<Kubeconfig>>,
@@ -51,7 +51,7 @@ impl Api {
         Self { timeout, ..Self::new(self.client.clone()) }
     }
 
-    /// Limits the total time of this client's writes. One that times out fails with [`AdmissionRefused`], because a
+    /// Limits the total time of this client's writes. One that times out fails with [`Refused`], because a
     /// webhook that does not answer has that effect.
     #[must_use]
     pub fn with_write_limit(self, total: Duration) -> Self {
@@ -64,20 +64,20 @@ impl Api {
     }
 
     /// Uses only the static credentials of `config`, so a kubeconfig from discovery cannot run an exec plugin.
-    pub fn of(config: Kubeconfig) -> anyhow::Result<Self> {
-        Self::connect(config.into_static()?)
+    pub fn with_static_credentials(config: Kubeconfig) -> anyhow::Result<Self> {
+        Self::connect(config.without_plugins()?)
     }
 
     /// Connects with a kubeconfig that the caller has read, and may have changed.
     pub fn connect(mut context: Kubeconfig) -> anyhow::Result<Self> {
         let _within = RUNTIME.enter();
         context.files.clear();
-        let client = client::connect::connect_to(context.clone(), "kubeadm")?;
+        let client = client::connect::connect_with_config(context.clone(), "kubeadm")?;
         Ok(Self { context: Some(Box::new(context)), ..Self::new(client) })
     }
 
     /// Returns a client of the same server whose requests can be upgraded.
-    pub fn upgradable(&self) -> anyhow::Result<client::kube::Client> {
+    pub fn upgradable_client(&self) -> anyhow::Result<client::kube::Client> {
         let context = self.context.clone().context("this client has no kubeconfig")?;
         RUNTIME.block_on(client::connect::connect_interactive(*context, "kubeadm"))
     }
@@ -95,7 +95,7 @@ impl Api {
         Ok(Self::new(config.try_into()?))
     }
 
-    fn exchange(
+    fn send_raw(
         &self,
         method: Method,
         path: &str,
@@ -126,9 +126,9 @@ impl Api {
         answer.filter(is_in_time).ok_or_else(late)?.with_context(|| format!("{method} {path}"))
     }
 
-    /// Returns `None` if the object does not exist. A write that admission refuses fails with [`AdmissionRefused`].
+    /// Returns `None` if the object does not exist. A write that admission refuses fails with [`Refused`].
     fn send(&self, method: Method, path: &str, kind: &str, body: Option<&Value>) -> anyhow::Result<Option<Value>> {
-        let (head, body) = self.exchange(method.clone(), path, kind, body)?.into_parts();
+        let (head, body) = self.send_raw(method.clone(), path, kind, body)?.into_parts();
         if head.status.is_success() {
             return Ok(Some(body));
         }
@@ -136,7 +136,7 @@ impl Api {
         let error = format!("{method} {path}: {}: {message}", head.status);
         match head.status {
             // A webhook may deny a request with any code, including 404.
-            _ if method != Method::GET && Refused::is_message(message) => Err(Refused(error).into()),
+            _ if method != Method::GET && Refused::is_refusal_message(message) => Err(Refused(error).into()),
             StatusCode::NOT_FOUND => Ok(None),
             _ => bail!(error),
         }
@@ -218,18 +218,18 @@ impl Api {
 
     /// Whether the server responds with a 5xx status. False if it is unreachable.
     pub fn returns_server_error(&self, path: &str) -> bool {
-        self.exchange(Method::GET, path, "application/json", None).is_ok_and(|answer| answer.status().is_server_error())
+        self.send_raw(Method::GET, path, "application/json", None).is_ok_and(|answer| answer.status().is_server_error())
     }
 
     /// Whether the server rejects this client's credentials.
     pub fn is_unauthorized(&self) -> bool {
-        let response = self.exchange(Method::GET, "/version", "application/json", None);
+        let response = self.send_raw(Method::GET, "/version", "application/json", None);
         response.is_ok_and(|response| response.status() == StatusCode::UNAUTHORIZED)
     }
 
     /// Returns the time on the server's clock, to the second.
-    pub fn time(&self) -> anyhow::Result<Timestamp> {
-        let answer = self.exchange(Method::GET, "/livez", "application/json", None)?;
+    pub fn server_time(&self) -> anyhow::Result<Timestamp> {
+        let answer = self.send_raw(Method::GET, "/livez", "application/json", None)?;
         let date = answer.headers().get(header::DATE).context("the API server response has no Date header")?;
         Ok(jiff::fmt::rfc2822::DateTimeParser::new().parse_timestamp(date.as_bytes())?)
     }

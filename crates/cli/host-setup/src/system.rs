@@ -12,7 +12,7 @@ use nix::errno::Errno;
 use nix::mount::{MntFlags, umount2};
 use tokio::runtime::{Builder, Runtime};
 
-const POLL: Duration = Duration::from_millis(200);
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
 /// Steps run sequentially. Only their requests and the watches of kube-certs need an async runtime.
 pub static RUNTIME: LazyLock<Runtime> = LazyLock::new(|| {
@@ -58,22 +58,22 @@ fn parse_time(shown: &str) -> Option<jiff::Timestamp> {
 
 /// Returns the arguments of a unit's process, or `None` if it is not running.
 pub fn arguments(unit: &str) -> Option<Vec<String>> {
-    let line = std::fs::read_to_string(process(unit)?.join("cmdline")).ok()?;
+    let line = std::fs::read_to_string(proc_dir(unit)?.join("cmdline")).ok()?;
     Some(line.split_terminator('\0').map(str::to_owned).collect())
 }
 
 /// The name of the directory in `parent` from which a unit's program was started. `None` if it does not run from there.
 pub fn running_directory(unit: &str, parent: &Path) -> Option<String> {
-    directory_in(&parent.canonicalize().ok()?, &std::fs::read_link(process(unit)?.join("exe")).ok()?)
+    subdirectory_of(&parent.canonicalize().ok()?, &std::fs::read_link(proc_dir(unit)?.join("exe")).ok()?)
 }
 
-fn directory_in(parent: &Path, program: &Path) -> Option<String> {
+fn subdirectory_of(parent: &Path, program: &Path) -> Option<String> {
     let directory = program.parent().filter(|directory| directory.parent() == Some(parent))?;
     Some(directory.file_name()?.to_str()?.to_owned())
 }
 
 /// Returns the `/proc` directory of a unit's process, if it is running.
-pub fn process(unit: &str) -> Option<PathBuf> {
+pub fn proc_dir(unit: &str) -> Option<PathBuf> {
     Some(Path::new("/proc").join(systemctl("show --value --property=MainPID", &[unit]).ok()?.trim()))
 }
 
@@ -82,7 +82,7 @@ pub fn retry<T>(timeout: Duration, mut attempt: impl FnMut() -> anyhow::Result<T
     let started = Instant::now();
     loop {
         match attempt() {
-            Err(_) if started.elapsed() < timeout => std::thread::sleep(POLL),
+            Err(_) if started.elapsed() < timeout => std::thread::sleep(POLL_INTERVAL),
             done => return done.with_context(|| format!("timed out after {} s", timeout.as_secs())),
         }
     }
@@ -137,7 +137,7 @@ mod tests {
 
     #[test]
     fn only_a_program_one_level_below_the_parent_has_a_directory_there() {
-        let of = |program: &str| directory_in("/opt/x".as_ref(), program.as_ref());
+        let of = |program: &str| subdirectory_of("/opt/x".as_ref(), program.as_ref());
         assert_eq!(of("/opt/x/1-ab/kubelet").as_deref(), Some("1-ab"));
         assert_eq!(of("/opt/x/1-ab/kubelet (deleted)").as_deref(), Some("1-ab"));
         assert_eq!(["/usr/bin/kubelet", "/opt/x/kubelet", "/opt/x/a/b/kubelet"].map(of), [None, None, None]);

@@ -65,7 +65,7 @@ impl Volumes {
                 Ok((manifest, text))
             }
             Command::Remove { volume, force } => {
-                let path = host.removable(&volume)?.host_path;
+                let path = host.find_removable(&volume)?.host_path;
                 let question = format!("Delete {} and all of its data?", path.display());
                 ensure!(force || system::confirm(std::io::stderr(), &question)?, "nothing was deleted");
                 host.remove(&volume)?;
@@ -90,13 +90,13 @@ fn list(volumes: &[Volume]) -> (Value, String) {
 }
 
 fn adopt(host: &VolumeHost, name: &str, claim: Option<String>) -> anyhow::Result<Value> {
-    if let Some(newer) = host.records()?.into_values().find(|it| it.name() == name).and_then(|it| it.moved_to) {
+    if let Some(newer) = host.volume_records()?.into_values().find(|it| it.name() == name).and_then(|it| it.moved_to) {
         eprintln!(
             "warning: the data of {name} was moved on to {} on node {}; adopt that one",
             newer.volume, newer.node
         );
     }
-    let Volume { mut record, host_path, .. } = host.orphan(name)?;
+    let Volume { mut record, host_path, .. } = host.find_orphan(name)?;
     if record.is_limited {
         // The record has the capacity from before any expansion.
         record.capacity = format!("{}Mi", host_path.metadata()?.len() >> 20);

@@ -7,11 +7,11 @@ use anyhow::{Context as _, ensure};
 use host_setup::rest::{Api, each};
 use host_setup::{files, system};
 use k8s_openapi::api::core::v1::PersistentVolume;
-use local_volumes::moves::{INCOMING, MOVE, USE_STALE};
+use local_volumes::moves::{MOVE, MOVE_SOURCE_ANNOTATION, USE_STALE_ANNOTATION};
 use local_volumes::{CLAIM_LINKS, CREATED, LEGACY_RECORDS, RECORDS, Record};
 use serde_json::Value;
 
-pub const VOLUMES: &str = "/api/v1/persistentvolumes";
+pub const PV_API_PATH: &str = "/api/v1/persistentvolumes";
 /// The state of a directory that no PV refers to.
 pub const ORPHANED: &str = "Orphaned";
 /// The state of a PV whose directory does not exist.
@@ -55,7 +55,7 @@ impl Volume {
         let own = live.iter().find(|volume| api::meta::name(volume) == record.name());
         let own = own.filter(|volume| volume["status"]["phase"] != "Released").and_then(decode);
         let stale_advice = own.and_then(|volume| record.stale_reason(&volume));
-        let state = match state(&record.path, exists, live) {
+        let state = match volume_state(&record.path, exists, live) {
             _ if stale_advice.is_some() => STALE,
             Some(MISSING | "Released") if record.moved_to.is_some() => exists.then_some("OldCopy")?,
             Some(ORPHANED) if is_used => IN_USE,
@@ -64,7 +64,7 @@ impl Volume {
         let is_stale = |volume: &&Value| {
             record.replaces.iter().any(|name| name == api::meta::name(volume))
                 && volume["status"]["phase"] == "Bound"
-                && api::meta::annotation(volume, USE_STALE).is_none()
+                && api::meta::annotation(volume, USE_STALE_ANNOTATION).is_none()
         };
         let stale_volume = live.iter().find(is_stale).filter(|_| record.moved_to.is_none() && !record.is_partial());
         let stale_volume = stale_volume.map(|volume| api::meta::name(volume).to_owned());
@@ -72,11 +72,11 @@ impl Volume {
     }
 
     /// Returns what is wrong with the volume, and what to do about it.
-    pub fn fault(&self) -> Option<String> {
+    pub fn describe_problem(&self) -> Option<String> {
         let (path, name, claim) = (self.host_path.display(), self.record.name(), &self.record.claim);
         match &*self.state {
             MISSING => Some(format!("{path} is missing: mount its disk or restore it")),
-            ORPHANED if self.record.is_successor() => Some(format!(
+            ORPHANED if self.record.was_moved_or_adopted() => Some(format!(
                 "{path} is orphaned, and may hold the newest data of PVC {claim}: run `kubeadm volumes adopt {name}`"
             )),
             ORPHANED => Some(format!("{path} is orphaned: run `kubeadm volumes adopt` or `kubeadm volumes remove`")),
@@ -87,24 +87,26 @@ impl Volume {
 
 impl VolumeHost {
     /// Returns the saved PV details of each volume directory, by its path on this host.
-    pub(crate) fn records(&self) -> anyhow::Result<BTreeMap<PathBuf, Record>> {
+    pub(crate) fn volume_records(&self) -> anyhow::Result<BTreeMap<PathBuf, Record>> {
         let mut found = BTreeMap::new();
         for (name, path) in entries(&(self.on_host)("", &self.parent))? {
             if name.starts_with("pvc-") && (path.is_dir() || path.is_file()) {
-                found.insert(path, Record::at(self.parent.join(name)));
+                found.insert(path, Record::from_path(self.parent.join(name)));
             }
         }
         for (node, root) in &self.nodes {
             let legacy = entries(&root.join(LEGACY_RECORDS))?.into_iter().filter_map(|(name, file)| {
-                Some(Record::at(files::text(file).ok()?)).filter(|record| record.name() == name)
+                Some(Record::from_path(files::text(file).ok()?)).filter(|record| record.name() == name)
             });
-            for mut record in legacy.chain(entries(&root.join(RECORDS))?.iter().filter_map(|(_, file)| read(file))) {
+            for mut record in
+                legacy.chain(entries(&root.join(RECORDS))?.iter().filter_map(|(_, file)| read_record(file)))
+            {
                 record.node.clone_from(node);
                 found.insert((self.on_host)(node, &record.path), record);
             }
         }
         for (path, record) in &mut found {
-            if let Some(mut copy) = read(&Record::copy_path(path)) {
+            if let Some(mut copy) = read_record(&Record::copy_path(path)) {
                 // The disk may have moved.
                 copy.path.clone_from(&record.path);
                 copy.moved_to = copy.moved_to.or(record.moved_to.take());
@@ -117,8 +119,8 @@ impl VolumeHost {
 
     /// Lists the volumes. Fails if the API server does not answer, so that no volume is mistaken for an orphan.
     pub fn volumes(&self) -> anyhow::Result<Vec<Volume>> {
-        let mut records = self.records()?;
-        let live = self.live(&records).context("failed to read the cluster's PersistentVolumes")?;
+        let mut records = self.volume_records()?;
+        let live = self.fetch_pvs(&records).context("failed to read the cluster's PersistentVolumes")?;
         // A volume can be gone together with its records, as after a restore or on a new disk.
         for record in live.iter().filter_map(expected_record) {
             if self.nodes.iter().any(|(node, _)| *node == record.node) {
@@ -144,22 +146,22 @@ impl VolumeHost {
         Ok(used)
     }
 
-    pub(crate) fn live(&self, records: &BTreeMap<PathBuf, Record>) -> anyhow::Result<Vec<Value>> {
+    pub(crate) fn fetch_pvs(&self, records: &BTreeMap<PathBuf, Record>) -> anyhow::Result<Vec<Value>> {
         if self.may_list {
-            return self.api.list(VOLUMES);
+            return self.api.list(PV_API_PATH);
         }
         let is_name = |name: &&str| name.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-.".contains(&byte));
-        let get = |name: &str| match self.api.find(&format!("{VOLUMES}/{name}")) {
-            Err(error) if local_volumes::is_unrelated(&error.to_string()) => None,
+        let get = |name: &str| match self.api.find(&format!("{PV_API_PATH}/{name}")) {
+            Err(error) if local_volumes::is_no_relationship_error(&error.to_string()) => None,
             other => other.transpose(),
         };
-        let claimed = self.claimed()?;
+        let claimed = self.pod_pv_names()?;
         let names = BTreeSet::from_iter(records.values().map(Record::name).chain(claimed.iter().map(String::as_str)));
         names.into_iter().filter(|name| !name.is_empty()).filter(is_name).filter_map(get).collect()
     }
 
     /// Returns the names of the PVs of the nodes' pods, which a worker's credentials allow.
-    fn claimed(&self) -> anyhow::Result<Vec<String>> {
+    fn pod_pv_names(&self) -> anyhow::Result<Vec<String>> {
         let mut names = Vec::new();
         for (node, _) in &self.nodes {
             for pod in self.api.list(&format!("/api/v1/pods?fieldSelector=spec.nodeName%3D{node}"))? {
@@ -176,7 +178,7 @@ impl VolumeHost {
     }
 
     /// Returns the named volume, if no PV refers to it.
-    pub(crate) fn orphan(&self, name: &str) -> anyhow::Result<Volume> {
+    pub(crate) fn find_orphan(&self, name: &str) -> anyhow::Result<Volume> {
         let mut named = self.volumes()?.into_iter().filter(|volume| volume.record.name() == name);
         let volume = named.next().with_context(|| format!("this host has no volume {name:?}; see `volumes list`"))?;
         ensure!(named.next().is_none(), "several directories are named {name}; see `volumes list`");
@@ -190,13 +192,13 @@ impl VolumeHost {
     }
 
     /// Like [`Self::find_orphan`], but also demands proof that no PV of another name uses the directory.
-    pub(crate) fn removable(&self, name: &str) -> anyhow::Result<Volume> {
+    pub(crate) fn find_removable(&self, name: &str) -> anyhow::Result<Volume> {
         ensure!(
             self.may_list,
             "a worker cannot check whether a PersistentVolume of another name uses {name}; pass --kubeconfig with \
              permission to list PersistentVolumes"
         );
-        let volume = self.orphan(name)?;
+        let volume = self.find_orphan(name)?;
         if let Some(stale) = &volume.stale_volume {
             anyhow::bail!(
                 "{name} holds the current data of PVC {}, which is bound to the stale {stale}; see `volumes adopt {name}`",
@@ -208,7 +210,7 @@ impl VolumeHost {
 
     /// Deletes an orphaned directory and its records, unless a pod uses it or it contains a mount.
     pub(crate) fn remove(&self, name: &str) -> anyhow::Result<()> {
-        let host_path = self.removable(name)?.host_path;
+        let host_path = self.find_removable(name)?.host_path;
         if let Some(mount) = system::mounts_below(&host_path.canonicalize()?)?.first() {
             anyhow::bail!("unmount {} first", mount.display());
         }
@@ -231,13 +233,13 @@ fn expected_record(volume: &Value) -> Option<Record> {
 }
 
 /// Returns `None` if neither the directory nor a PV exists. A PV of any name that points into the directory counts.
-fn state<'a>(path: &Path, exists: bool, live: &'a [Value]) -> Option<&'a str> {
+fn volume_state<'a>(path: &Path, exists: bool, live: &'a [Value]) -> Option<&'a str> {
     let refers = |volume: &&Value| {
         let mut named = ["local", "hostPath"].into_iter().filter_map(|kind| volume["spec"][kind]["path"].as_str());
         named.any(|named| Path::new(named).starts_with(path))
     };
     match live.iter().find(refers) {
-        Some(volume) if exists && api::meta::annotation(volume, INCOMING).is_some() => Some("Incoming"),
+        Some(volume) if exists && api::meta::annotation(volume, MOVE_SOURCE_ANNOTATION).is_some() => Some("Incoming"),
         Some(volume) if exists && api::meta::annotation(volume, MOVE).is_some() => {
             Some(if volume["status"]["phase"] == "Bound" { "Moving" } else { "OldCopy" })
         }
@@ -255,7 +257,7 @@ fn entries(dir: &Path) -> anyhow::Result<Vec<(String, PathBuf)>> {
     Ok(listed.flatten().map(|entry| (entry.file_name().to_string_lossy().into_owned(), entry.path())).collect())
 }
 
-fn read(file: &Path) -> Option<Record> {
+fn read_record(file: &Path) -> Option<Record> {
     Record::parse(file.file_name()?.to_str()?, &std::fs::read(file).ok()?)
 }
 
@@ -275,7 +277,7 @@ mod tests {
             ("/data/pvc-10", false, None),
         ] {
             let live = [json!({"spec": {"hostPath": {"path": named}}, "status": {"phase": "Bound"}})];
-            assert_eq!(state("/data/pvc-1".as_ref(), exists, &live), expected_record, "{named}");
+            assert_eq!(volume_state("/data/pvc-1".as_ref(), exists, &live), expected_record, "{named}");
         }
     }
 
@@ -292,18 +294,18 @@ mod tests {
         let live = [bound("pvc-1", &json!({CREATED: "true"}))];
         let volume =
             Volume::new(expected_record(&live[0]).expect("a record"), "/data/pvc-1".into(), false, false, &live);
-        assert!(volume.and_then(|it| it.fault()).expect("a fault").contains("is missing"));
+        assert!(volume.and_then(|it| it.describe_problem()).expect("a fault").contains("is missing"));
     }
 
     #[test]
     fn after_a_restore_the_current_copy_is_not_offered_for_removal() {
-        let (mut old, mut new) = (Record::at("/data/pvc-1"), Record::at("/data/pvc-2"));
-        old.moved_to = Some(local_volumes::Successor { volume: "pvc-2".into(), node: "b".into() });
+        let (mut old, mut new) = (Record::from_path("/data/pvc-1"), Record::from_path("/data/pvc-2"));
+        old.moved_to = Some(local_volumes::MoveDestination { volume: "pvc-2".into(), node: "b".into() });
         (new.replaces, new.claim_uid) = (vec!["pvc-1".into()], "c".into());
         let live = [bound("pvc-1", &json!({}))];
         for (record, exists) in [(&old, true), (&old, false), (&new, true)] {
             let volume = Volume::new(record.clone(), record.path.clone(), exists, false, &live).expect("listed");
-            let fault = volume.fault().expect("a fault");
+            let fault = volume.describe_problem().expect("a fault");
             assert!(fault.contains("volumes adopt pvc-2") && !fault.contains("remove"), "{fault}");
             assert_eq!(volume.stale_volume.is_some(), record == &new);
         }

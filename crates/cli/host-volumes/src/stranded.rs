@@ -7,7 +7,7 @@ use api::meta;
 use host_setup::rest::{Api, each};
 use serde_json::Value;
 
-use crate::inventory::{VOLUMES, VolumeHost};
+use crate::inventory::{PV_API_PATH, VolumeHost};
 
 const PROBE_TIMEOUT: Duration = Duration::from_secs(10);
 
@@ -18,14 +18,14 @@ const PROBE_TIMEOUT: Duration = Duration::from_secs(10);
 pub fn check_stranded(api: anyhow::Result<Api>, node: &str, command: &str, abandon: bool) -> anyhow::Result<()> {
     let list = |api: Api| {
         let object = api.find(&format!("/api/v1/nodes/{node}"))?.unwrap_or_default();
-        let lines = describe_all(&api.list(VOLUMES)?, node, &object);
+        let lines = describe_pinned_pvs(&api.list(PV_API_PATH)?, node, &object);
         // The Ready condition lags behind a reset, and is stale after a restore.
         let is_reachable =
             || api.with_timeout(PROBE_TIMEOUT).get(&format!("/api/v1/nodes/{node}/proxy/healthz")).is_ok();
         let refuses = !abandon && !lines.is_empty() && is_reachable();
         anyhow::Ok((lines, refuses))
     };
-    report(api.and_then(list), node, command)
+    warn_or_refuse(api.and_then(list), node, command)
 }
 
 impl VolumeHost {
@@ -36,8 +36,8 @@ impl VolumeHost {
             return Ok(());
         };
         let refuses = !abandon && is_leaving(&object, self.may_list);
-        let volumes = self.records().and_then(|records| self.live(&records));
-        report(volumes.map(|volumes| (describe_all(&volumes, node, &object), refuses)), node, "kubeadm")
+        let volumes = self.volume_records().and_then(|records| self.fetch_pvs(&records));
+        warn_or_refuse(volumes.map(|volumes| (describe_pinned_pvs(&volumes, node, &object), refuses)), node, "kubeadm")
     }
 }
 
@@ -47,7 +47,7 @@ fn is_leaving(node: &Value, is_control_plane: bool) -> bool {
 }
 
 /// `found` has the lines of the stranded volumes, and whether to refuse because of them.
-fn report(found: anyhow::Result<(String, bool)>, node: &str, command: &str) -> anyhow::Result<()> {
+fn warn_or_refuse(found: anyhow::Result<(String, bool)>, node: &str, command: &str) -> anyhow::Result<()> {
     let advice =
         format!("To keep using those of the built-in StorageClasses, run `{command} volumes move --from-node {node}`");
     match found {
@@ -65,13 +65,13 @@ fn report(found: anyhow::Result<(String, bool)>, node: &str, command: &str) -> a
     Ok(())
 }
 
-fn describe_all(volumes: &[Value], node: &str, object: &Value) -> String {
+fn describe_pinned_pvs(volumes: &[Value], node: &str, object: &Value) -> String {
     let hostname = meta::label(object, "kubernetes.io/hostname").unwrap_or(node);
-    Vec::from_iter(volumes.iter().filter_map(|volume| describe(volume, node, hostname))).join("\n  ")
+    Vec::from_iter(volumes.iter().filter_map(|volume| describe_pinned_pv(volume, node, hostname))).join("\n  ")
 }
 
 /// Returns a line for a PV that is pinned to the node, unless its data has been moved or is being deleted.
-fn describe(volume: &Value, node: &str, hostname: &str) -> Option<String> {
+fn describe_pinned_pv(volume: &Value, node: &str, hostname: &str) -> Option<String> {
     let (spec, phase) = (&volume["spec"], volume["status"]["phase"].as_str().unwrap_or("Pending"));
     let is = |requirement: &Value, key: &str, value: &str| {
         requirement["key"] == key
@@ -91,7 +91,7 @@ fn describe(volume: &Value, node: &str, hostname: &str) -> Option<String> {
     let is_obsolete = phase == "Released"
         && (spec["persistentVolumeReclaimPolicy"] == "Delete"
             || annotated(local_volumes::moves::MOVE)
-            || annotated(local_volumes::moves::INCOMING));
+            || annotated(local_volumes::moves::MOVE_SOURCE_ANNOTATION));
     let claim = [&spec["claimRef"]["namespace"], &spec["claimRef"]["name"]].map(Value::as_str);
     let [Some(namespace), Some(name)] = claim else { return None };
     let size = spec["capacity"]["storage"].as_str().unwrap_or_default();
@@ -121,7 +121,7 @@ mod tests {
         ] {
             let volume = json!({"metadata": {"name": "v", "annotations": annotations}, "status": {"phase": phase},
                 "spec": {"nodeAffinity": affinity, "claimRef": {"namespace": "a", "name": "b"}}});
-            assert_eq!(describe(&volume, "n", "h").is_some(), expected, "{volume}");
+            assert_eq!(describe_pinned_pv(&volume, "n", "h").is_some(), expected, "{volume}");
         }
     }
 

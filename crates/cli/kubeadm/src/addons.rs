@@ -2,7 +2,7 @@
 
 use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
-use host_setup::built_ins::{self, Disabled, Dns};
+use host_setup::built_ins::{self, DisabledAddons, Dns};
 use host_setup::dns_pods::DnsPods;
 use host_setup::rest::{Api, Refused};
 use host_setup::yaml::documents;
@@ -60,7 +60,7 @@ pub struct Options {
 impl Options {
     /// Pulls Traefik's pinned image if it would replace a running one, and warns if that fails. Replacing it offline
     /// would stop all Ingresses.
-    pub fn decide(api: &Api, host: &Host, is_new: bool) -> anyhow::Result<Self> {
+    pub fn for_host(api: &Api, host: &Host, is_new: bool) -> anyhow::Result<Self> {
         let uses_pin = host.cluster.ingress == Some(true) && host.cluster.ingress_image.is_none();
         let keeps_ingress_image = uses_pin
             && ingress::moves_to_pinned_image(api)?
@@ -87,7 +87,7 @@ pub fn sync(api: &Api, host: &Host, options: Options) -> anyhow::Result<()> {
 /// Applies the built-ins. Only a new cluster gets the StorageClass, because administrators may change or delete it.
 pub fn apply(api: &Api, host: &Host, bundle: &str, is_new: bool) -> anyhow::Result<()> {
     let is_wanted = |object: &Value| object["kind"] != "EndpointSlice" && (is_new || object["kind"] != "StorageClass");
-    let disabled = Disabled { dns: host.cluster.dns.is_off(), metrics: host.cluster.metrics.is_off() };
+    let disabled = DisabledAddons { dns: host.cluster.dns.is_off(), metrics: host.cluster.metrics.is_off() };
     let mut objects = Vec::from_iter(objects(host, bundle).into_iter().filter(is_wanted));
     if let Some(dns) = daemons::of(host).find(|daemon| daemon.name == "kube-dns" && host.cluster.dns.has_pods()) {
         // Hosts are upgraded one at a time, and each then has a new image.
@@ -145,7 +145,7 @@ pub fn sync_endpoints(api: &Api, host: &Host, dns: &ProbeResult) -> anyhow::Resu
         slice["endpoints"] = servers["endpoints"].clone();
         if slice["metadata"]["name"] == "kube-dns" {
             let live = Dns::fetch(api)?;
-            if !live.wants_slice() {
+            if !live.needs_host_slice() {
                 continue;
             }
             let mut before = live.slice().cloned().unwrap_or_default();

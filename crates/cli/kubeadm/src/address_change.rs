@@ -16,15 +16,15 @@ use anyhow::Context as _;
 pub use self::decision::Request;
 use self::decision::{Node, Role};
 pub use self::interfaces::watch;
-pub use self::moves::Moves;
-pub use self::record::Record;
+pub use self::moves::AddressMapping;
+pub use self::record::AddressRecord;
 use crate::cluster_state::{self, ClusterState};
 use crate::config::Host;
-use crate::members::{self, Members};
+use crate::members::{self, StoreMembership};
 use crate::{addons, daemons, paths};
 
 /// Returns the changes that the node needs, and the host with them.
-pub fn plan(host: &Host, request: Request<'_>) -> anyhow::Result<(Moves, Host)> {
+pub fn plan_address_change(host: &Host, request: Request<'_>) -> anyhow::Result<(AddressMapping, Host)> {
     let servers = ClusterState::cached().unwrap_or_default().servers;
     let others = servers.iter().filter(|(name, _)| *name != host.name());
     let node = Node {
@@ -38,7 +38,9 @@ pub fn plan(host: &Host, request: Request<'_>) -> anyhow::Result<(Moves, Host)> 
         api_endpoints: [host.endpoint(&servers)].into_iter().chain(servers.values().map(|at| at.to_string())).collect(),
         reserved: others.map(|(_, at)| at.ip()).chain(host.virtual_ip()).collect(),
     };
-    let moves = decision::decide(&node, request, &interfaces::assigned()?, |former| interfaces::detect(&node, former))?;
+    let moves = decision::choose_new_addresses(&node, request, &interfaces::assigned()?, |former| {
+        interfaces::detect_replacement(&node, former)
+    })?;
     if moves.is_empty() {
         return Ok((moves, host.clone()));
     }
@@ -48,18 +50,21 @@ pub fn plan(host: &Host, request: Request<'_>) -> anyhow::Result<(Moves, Host)> 
 }
 
 /// Records which addresses the user specified, if the host is being set up.
-pub fn record_pinned(host: &Host) -> anyhow::Result<()> {
-    host.pinned_addresses.clone().map_or(Ok(()), |pinned| Record { pinned, former: Vec::new() }.save(paths::ADDRESSES))
+pub fn save_pinned_addresses(host: &Host) -> anyhow::Result<()> {
+    host.pinned_addresses
+        .clone()
+        .map_or(Ok(()), |pinned| AddressRecord { pinned, former: Vec::new() }.save(paths::ADDRESSES))
 }
 
 /// Returns the addresses that the last change replaced.
 pub fn former() -> Vec<IpAddr> {
-    Record::load(paths::ADDRESSES).ok().flatten().unwrap_or_default().former
+    AddressRecord::load(paths::ADDRESSES).ok().flatten().unwrap_or_default().former
 }
 
 /// Writes the addresses of `new` into the host's files.
-pub fn write(new: &Host, moves: &Moves, pinned: Vec<IpAddr>) -> anyhow::Result<()> {
-    Record { pinned, former: if moves.is_empty() { former() } else { moves.former() } }.save(paths::ADDRESSES)?;
+pub fn write_addresses(new: &Host, moves: &AddressMapping, pinned: Vec<IpAddr>) -> anyhow::Result<()> {
+    AddressRecord { pinned, former: if moves.is_empty() { former() } else { moves.old_addresses() } }
+        .save(paths::ADDRESSES)?;
     if new.has_store() && !moves.is_empty() {
         members::write_initial_cluster(&format!("{}={}", new.name(), daemons::peer_url(new)), "existing")?;
     }
@@ -70,15 +75,15 @@ pub fn write(new: &Host, moves: &Moves, pinned: Vec<IpAddr>) -> anyhow::Result<(
 }
 
 /// Updates the address of the only control-plane node in the store and the API, unless it is up to date.
-pub fn publish(host: &Host) -> anyhow::Result<()> {
+pub fn publish_address(host: &Host) -> anyhow::Result<()> {
     if host.has_store() {
-        Members::of(host)?.update_peer_url(host)?;
+        StoreMembership::of(host)?.update_peer_url(host)?;
     }
     let api = host.api_at(host.address())?;
     let stored =
         ClusterState::fetch(&api)?.servers.get(host.name()).map(|at| at.ip()).filter(|ip| *ip != host.address().ip());
     let Some(stored) = stored else { return Ok(()) };
-    let moves: Moves =
+    let moves: AddressMapping =
         former().into_iter().chain([stored]).flat_map(|old| host.addresses().map(move |new| (old, new))).collect();
     [addons::CLUSTER_INFO, cluster_state::PATH].into_iter().try_for_each(|path| moves.apply_to_config_map(&api, path))
 }

@@ -14,7 +14,7 @@ use std::path::{Path, PathBuf};
 
 use anyhow::Context;
 use apiserver_storage::store::lease_location::Marker;
-use backup_storage::series::Series;
+use backup_storage::series::BackupSeries;
 use backup_storage::sha256;
 use host_setup::files::{self, PRIVATE};
 use host_setup::system;
@@ -23,25 +23,25 @@ use ring::digest;
 pub use self::verify::verify;
 use crate::cluster_state::ClusterState;
 use crate::config::Host;
-use crate::members::Members;
+use crate::members::StoreMembership;
 use crate::paths::{self, CURRENT, SNAPSHOTS};
 use crate::{daemons, key_check, lease_store, shared_keys, user_files};
 
 pub const SNAPSHOT: &str = "snapshot.db";
 /// The snapshot of a separate Lease store.
-const LEASES: &str = "leases.db";
-const HOST: &str = "host.json";
+const LEASE_SNAPSHOT: &str = "leases.db";
+const HOST_CONFIG_FILE: &str = "host.json";
 /// The archive directory that holds the [`user_files`] under their absolute paths.
 const USER_FILES: &str = "files";
 /// How many of the backups that upgrades take are kept.
 const UPGRADE_BACKUPS_KEPT: usize = 5;
 /// A restore raises the revision by this much for each second of the current time. That exceeds every revision that a
 /// client has seen since the backup, even in a cluster that was restored from it earlier, so all watchers must relist.
-const WRITES_PER_SECOND: i64 = 10_000;
+const REVISION_BUMP_PER_SECOND: i64 = 10_000;
 
 /// Returns by how much to raise the revision of a store that is restored now.
 pub fn revision_bump() -> i64 {
-    jiff::Timestamp::now().as_second() * WRITES_PER_SECOND
+    jiff::Timestamp::now().as_second() * REVISION_BUMP_PER_SECOND
 }
 
 fn scratch_path() -> PathBuf {
@@ -51,7 +51,7 @@ fn scratch_path() -> PathBuf {
 /// Writes a backup, and fails if it does not pass verification. The file is then kept, but replaces no earlier one.
 pub fn save_verified(host: &Host, to: &Path) -> anyhow::Result<()> {
     let draft = if to.is_file() { files::suffixed(to, "unverified") } else { to.to_owned() };
-    save_via(host, &draft, &scratch_path())?;
+    save_using_scratch(host, &draft, &scratch_path())?;
     verify(&draft).with_context(|| format!("{} was written, but failed verification", draft.display()))?;
     let parent = std::path::absolute(to)?.with_file_name(".");
     let renamed = std::fs::rename(&draft, to).and_then(|()| File::open(parent)?.sync_all());
@@ -60,16 +60,16 @@ pub fn save_verified(host: &Host, to: &Path) -> anyhow::Result<()> {
 
 /// Writes a backup before a change, which may be the repair: one that fails verification is kept with a warning.
 pub fn save(host: &Host, to: &Path) -> anyhow::Result<()> {
-    save_via(host, to, &scratch_path())?;
+    save_using_scratch(host, to, &scratch_path())?;
     if let Err(error) = verify(to) {
         eprintln!("warning: {} failed verification: {error:#}", to.display());
     }
     Ok(())
 }
 
-fn save_via(host: &Host, to: &Path, scratch: &Path) -> anyhow::Result<()> {
+fn save_using_scratch(host: &Host, to: &Path, scratch: &Path) -> anyhow::Result<()> {
     check_keys(host)?;
-    Members::of(host)?.snapshot(scratch)?;
+    StoreMembership::of(host)?.snapshot(scratch)?;
     let saved = pack_with_leases(host, to, scratch);
     files::remove(scratch).and(saved)
 }
@@ -86,28 +86,28 @@ fn check_keys(host: &Host) -> anyhow::Result<()> {
 
 /// Writes the archive with this snapshot of the main store, and a new one of any separate Lease store.
 fn pack_with_leases(host: &Host, to: &Path, main: &Path) -> anyhow::Result<()> {
-    let (separate, leases) = (lease_store::separate(host)?, main.with_extension(LEASES));
+    let (separate, leases) = (lease_store::separate_store(host)?, main.with_extension(LEASE_SNAPSHOT));
     let mut snapshots = vec![(SNAPSHOT, main)];
-    match separate.map(|store| Members::of_external(&store)?.snapshot(&leases)) {
-        Some(Ok(())) => snapshots.push((LEASES, &leases)),
+    match separate.map(|store| StoreMembership::of_external(&store)?.snapshot(&leases)) {
+        Some(Ok(())) => snapshots.push((LEASE_SNAPSHOT, &leases)),
         // The rest is still worth saving. Verification fails, so no older backup is pruned.
         Some(Err(error)) => eprintln!("warning: cannot back up the Lease store: {error:#}"),
         None => {}
     }
-    let saved = pack(host, to, &snapshots);
+    let saved = write_archive(host, to, &snapshots);
     files::remove(&leases).and(saved)
 }
 
 /// Writes the archive with these named snapshots. Without any, it holds all that is needed beside an external store.
-pub fn pack(host: &Host, to: &Path, snapshots: &[(&str, &Path)]) -> anyhow::Result<()> {
+pub fn write_archive(host: &Host, to: &Path, snapshots: &[(&str, &Path)]) -> anyhow::Result<()> {
     files::write_with(to, PRIVATE, |file| {
         let mut archive = tar::Builder::new(file);
-        archive.append_path_with_name(Path::new(CURRENT).join(HOST), HOST)?;
+        archive.append_path_with_name(Path::new(CURRENT).join(HOST_CONFIG_FILE), HOST_CONFIG_FILE)?;
         for name in host.secrets().into_iter().filter(|name| !snapshots.is_empty() || paths::etc(name).exists()) {
             archive.append_path_with_name(paths::etc(&name), name.trim_start_matches('/')).context(name)?;
         }
         // Each backup that is kept among these files would double the size of the next.
-        for path in user_files::of(host)?.into_iter().filter(|path| !is_archive(path)) {
+        for path in user_files::list_user_files(host)?.into_iter().filter(|path| !is_archive(path)) {
             append_user_file(&mut archive, &path).with_context(|| path.display().to_string())?;
         }
         snapshots.iter().try_for_each(|(name, path)| archive.append_path_with_name(path, name))?;
@@ -125,7 +125,7 @@ fn append_user_file(archive: &mut tar::Builder<impl Write>, path: &Path) -> anyh
 
 /// Returns the path for a new backup in [`SNAPSHOTS`], named after its reason and the current time.
 pub fn new_path(reason: &str) -> PathBuf {
-    Path::new(SNAPSHOTS).join(Series::new(reason).name(jiff::Timestamp::now()))
+    Path::new(SNAPSHOTS).join(BackupSeries::new(reason).name(jiff::Timestamp::now()))
 }
 
 /// Returns the sorted names of the regular files in a directory.
@@ -147,9 +147,9 @@ fn delete(directory: &str, names: &[String]) -> anyhow::Result<()> {
 
 /// Deletes the oldest upgrade backups, provided that the newest passes verification.
 pub fn prune() -> anyhow::Result<()> {
-    let (series, names) = (Series::new("upgrade"), list(SNAPSHOTS));
+    let (series, names) = (BackupSeries::new("upgrade"), list(SNAPSHOTS));
     let Some(newest) = names.iter().rfind(|name| series.time(name).is_some()).cloned() else { return Ok(()) };
-    let expired = series.expired(names, &newest, UPGRADE_BACKUPS_KEPT);
+    let expired = series.names_to_prune(names, &newest, UPGRADE_BACKUPS_KEPT);
     if !expired.is_empty()
         && let Err(error) = verify(&Path::new(SNAPSHOTS).join(&newest))
     {
@@ -161,9 +161,9 @@ pub fn prune() -> anyhow::Result<()> {
 
 /// Whether a file starts like a backup: with the tar header of the host's configuration.
 pub fn is_archive(path: &Path) -> bool {
-    let mut name = [0; HOST.len() + 1];
+    let mut name = [0; HOST_CONFIG_FILE.len() + 1];
     File::open(path).and_then(|mut file| file.read_exact(&mut name)).is_ok()
-        && name.strip_suffix(&[0]) == Some(HOST.as_bytes())
+        && name.strip_suffix(&[0]) == Some(HOST_CONFIG_FILE.as_bytes())
 }
 
 /// Copies the keys that `incoming` is about to overwrite. They may be the only ones that decrypt some store.
@@ -183,7 +183,7 @@ pub fn keep_replaced_keys(host: &Host, incoming: &shared_keys::Files) -> anyhow:
     Ok(())
 }
 
-fn entry<T>(
+fn read_archive_entry<T>(
     backup: &Path,
     name: &str,
     read: impl FnOnce(&mut tar::Entry<'_, File>) -> anyhow::Result<T>,
@@ -202,10 +202,10 @@ fn entry<T>(
 pub fn open(backup: &Path) -> anyhow::Result<(Host, shared_keys::Files)> {
     let text = |name: &str| {
         let mut text = String::new();
-        entry(backup, name.trim_start_matches('/'), |entry| Ok(entry.read_to_string(&mut text)?))
+        read_archive_entry(backup, name.trim_start_matches('/'), |entry| Ok(entry.read_to_string(&mut text)?))
             .map(|_| (name.to_owned(), text))
     };
-    let host = serde_json::from_str::<Host>(&text(HOST)?.1)?.migrated();
+    let host = serde_json::from_str::<Host>(&text(HOST_CONFIG_FILE)?.1)?.migrated();
     // Backups of earlier releases lack a custom encryption configuration.
     let is_there = |name: &&String| host.api_flag("encryption-provider-config") != Some(name) || text(name).is_ok();
     let secrets = host.secrets().iter().filter(is_there).map(|name| text(name)).collect::<anyhow::Result<_>>()?;
@@ -222,7 +222,7 @@ pub fn check_snapshot(backup: &Path) -> anyhow::Result<()> {
 }
 
 fn verify_checksum(backup: &Path, name: &str) -> anyhow::Result<()> {
-    entry(backup, name, |entry| {
+    read_archive_entry(backup, name, |entry| {
         let (length, mut stored) = (entry.size().saturating_sub(digest::SHA256_OUTPUT_LEN as u64), Vec::new());
         let found = sha256(entry.by_ref().take(length))?;
         entry.read_to_end(&mut stored)?;
@@ -232,7 +232,7 @@ fn verify_checksum(backup: &Path, name: &str) -> anyhow::Result<()> {
 }
 
 pub fn begin_restore(backup: &Path) -> anyhow::Result<()> {
-    files::write(paths::RESTORING.as_ref(), &digest(backup)?, PRIVATE)
+    files::write(paths::RESTORE_MARKER.as_ref(), &digest(backup)?, PRIVATE)
 }
 
 /// Writes the missing [`user_files`]: either the static pod manifests, or all others.
@@ -255,7 +255,7 @@ pub fn restore_files(backup: &Path, manifests: bool) -> anyhow::Result<()> {
 
 /// Whether this host's cluster data comes only from an interrupted restore of this same backup.
 pub fn is_half_restored(backup: &Path) -> anyhow::Result<bool> {
-    let Some(begun) = files::read(paths::RESTORING.as_ref())? else { return Ok(false) };
+    let Some(begun) = files::read(paths::RESTORE_MARKER.as_ref())? else { return Ok(false) };
     Ok(begun == digest(backup)? && ClusterState::cached()?.servers.len() <= 1)
 }
 
@@ -283,30 +283,30 @@ fn clear_partial_store() -> anyhow::Result<()> {
 }
 
 /// Returns where the Leases were when the backup was taken.
-pub fn lease_marker(backup: &Path, prefix: &str) -> anyhow::Result<Option<Marker>> {
-    Ok(verify::marker(&verify::revisions(backup, SNAPSHOT)?, prefix))
+pub fn lease_location_marker(backup: &Path, prefix: &str) -> anyhow::Result<Option<Marker>> {
+    Ok(verify::lease_location_marker(&verify::revisions(backup, SNAPSHOT)?, prefix))
 }
 
 /// Returns the `kubeadm-config` of a backup, unless its ConfigMaps are encrypted.
 pub fn cluster(host: &Host, backup: &Path) -> anyhow::Result<Option<ClusterState>> {
-    let key = format!("{}/configmaps/kube-system/kubeadm-config", lease_store::prefix(host));
-    let value = verify::value(&verify::revisions(backup, SNAPSHOT)?, key.as_bytes());
+    let key = format!("{}/configmaps/kube-system/kubeadm-config", lease_store::key_prefix(host));
+    let value = verify::current_value(&verify::revisions(backup, SNAPSHOT)?, key.as_bytes());
     Ok(value.and_then(|value| ClusterState::of(&serde_json::from_slice(&value).ok()?).ok()))
 }
 
 /// Fails unless the Lease store that the backup refers to is ready. One that survived is kept: its Leases are newer.
 fn check_lease_store(host: &Host, backup: &Path, bump: i64) -> anyhow::Result<()> {
-    let Some(store) = lease_store::separate(host)? else { return Ok(()) };
-    let prefix = lease_store::prefix(host);
-    let Some(Marker::Moved(id)) = lease_marker(backup, &prefix)? else { return Ok(()) };
+    let Some(store) = lease_store::separate_store(host)? else { return Ok(()) };
+    let prefix = lease_store::key_prefix(host);
+    let Some(Marker::Moved(id)) = lease_location_marker(backup, &prefix)? else { return Ok(()) };
     let expected = Marker::Active(id);
-    let checked = lease_store::marker(host, &store).and_then(|found| {
+    let checked = lease_store::read_location_marker(host, &store).and_then(|found| {
         anyhow::ensure!(found.as_ref() == Some(&expected), "{prefix}/leases-location is not \"{expected}\"");
         Ok(())
     });
     checked.with_context(|| {
         format!(
-            "the Lease store at {} is not ready: start it, or restore {LEASES} from the archive there with \
+            "the Lease store at {} is not ready: start it, or restore {LEASE_SNAPSHOT} from the archive there with \
              --bump-revision={bump} --mark-compacted, or start an empty store and run `kubeadm recover leases \
              --backup {}`. Then run this command again",
             store.endpoints.join(","),
@@ -324,7 +324,7 @@ pub fn restore_store(host: &Host, backup: &Path) -> anyhow::Result<()> {
     check_lease_store(host, backup, bump)?;
     clear_partial_store()?;
     files::write_with(&scratch_path(), PRIVATE, |file| {
-        entry(backup, SNAPSHOT, |entry| Ok(std::io::copy(entry, file).map(drop)?))
+        read_archive_entry(backup, SNAPSHOT, |entry| Ok(std::io::copy(entry, file).map(drop)?))
     })?;
     let mut args =
         daemons::of(host).next().context("internal error: kube-store is not configured on this host")?.args(host)?;

@@ -22,7 +22,7 @@ use crate::{addons, cluster_state, paths, token};
 
 const SECRET: &str = "kubeadm-ca";
 /// The Node annotation with the public key hashes of the CA bundle that the host has applied.
-pub const APPLIED: &str = "coxswain.io/authorities";
+pub const APPLIED_CAS_ANNOTATION: &str = "coxswain.io/authorities";
 const BUNDLE: &str = "pki/ca.crt";
 const KEY: &str = "pki/ca.key";
 const NEXT_KEY: &str = "next.key";
@@ -55,14 +55,14 @@ fn encryption_key() -> anyhow::Result<String> {
 }
 
 /// Returns the CA files that control-plane nodes must have, or `None` before the first rotation.
-pub fn published(api: &Api) -> anyhow::Result<Option<Files>> {
+pub fn published_ca_files(api: &Api) -> anyhow::Result<Option<Files>> {
     api.find(&format!("{SECRETS}/{SECRET}"))?
         .map(|secret| shared_keys::decrypt(&secret, &encryption_key()?))
         .transpose()
 }
 
 /// Returns the CA files after a stage. Repeating a stage changes nothing.
-fn next(
+fn files_after_stage(
     mut state: Files,
     stage: Stage,
     algorithm: pki::key::Algorithm,
@@ -91,10 +91,10 @@ fn next(
     Ok(state)
 }
 
-fn all_applied(host: &Host, bundle: &str) -> anyhow::Result<()> {
+fn check_all_applied(host: &Host, bundle: &str) -> anyhow::Result<()> {
     let pins = cluster_state::pins(bundle).join(",");
     let mut nodes = host.api()?.list("/api/v1/nodes")?;
-    nodes.retain(|node| node["metadata"]["annotations"][APPLIED] != *pins);
+    nodes.retain(|node| node["metadata"]["annotations"][APPLIED_CAS_ANNOTATION] != *pins);
     let names: Vec<&str> = nodes.iter().filter_map(|node| node["metadata"]["name"].as_str()).collect();
     ensure!(
         names.is_empty(),
@@ -106,10 +106,10 @@ fn all_applied(host: &Host, bundle: &str) -> anyhow::Result<()> {
 }
 
 /// Deletes the Secret of a finished rotation, which a new ServiceAccount key could not decrypt. Fails during a rotation.
-pub fn forget_finished(api: &Api, host: &Host, dry_run: bool) -> anyhow::Result<()> {
-    let Some(state) = published(api)? else { return Ok(()) };
+pub fn delete_finished_secret(api: &Api, host: &Host, dry_run: bool) -> anyhow::Result<()> {
+    let Some(state) = published_ca_files(api)? else { return Ok(()) };
     ensure!(cluster_state::pins(&state[BUNDLE]).len() == 1, "a CA rotation is in progress: finish it first");
-    all_applied(host, &state[BUNDLE])?;
+    check_all_applied(host, &state[BUNDLE])?;
     if dry_run { Ok(()) } else { api.delete(&format!("{SECRETS}/{SECRET}")).map(drop) }
 }
 
@@ -118,10 +118,11 @@ pub fn run(host: &Host, stage: Stage, dry_run: bool) -> anyhow::Result<()> {
     let own = || {
         shared_keys::read(host).map(|all| all.into_iter().filter(|(name, _)| name == BUNDLE || name == KEY).collect())
     };
-    let before = published(&api)?.map_or_else(own, Ok)?;
-    let after = next(before.clone(), stage, host.key_algorithm(), host.authority_validity(), Timestamp::now())?;
+    let before = published_ca_files(&api)?.map_or_else(own, Ok)?;
+    let after =
+        files_after_stage(before.clone(), stage, host.key_algorithm(), host.authority_validity(), Timestamp::now())?;
     if after != before {
-        all_applied(host, &before[BUNDLE])?;
+        check_all_applied(host, &before[BUNDLE])?;
     }
     if dry_run {
         let description = if after == before {
@@ -133,7 +134,7 @@ pub fn run(host: &Host, stage: Stage, dry_run: bool) -> anyhow::Result<()> {
         return Ok(());
     }
     if after != before {
-        api.delete(&format!("{SECRETS}/{}", token::CERTS))?;
+        api.delete(&format!("{SECRETS}/{}", token::CERTS_SECRET))?;
         api.apply(&shared_keys::encrypt(SECRET, &after, &encryption_key()?))?;
     }
     system::retry(TIMEOUT, || {
@@ -141,9 +142,9 @@ pub fn run(host: &Host, stage: Stage, dry_run: bool) -> anyhow::Result<()> {
         addons::apply(&api, host, &after[BUNDLE], false)?;
         api.merge(cluster_state::PATH, &json!({"data": {"ca.crt": after[BUNDLE]}}))
     })?;
-    if let Err(late) = system::retry(TYPICAL_DURATION, || all_applied(host, &after[BUNDLE])) {
+    if let Err(late) = system::retry(TYPICAL_DURATION, || check_all_applied(host, &after[BUNDLE])) {
         println!("[rotate-ca] still waiting: {}", late.root_cause());
-        system::retry(TIMEOUT, || all_applied(host, &after[BUNDLE]))?;
+        system::retry(TIMEOUT, || check_all_applied(host, &after[BUNDLE]))?;
     }
     if matches!(stage, Stage::Finish) {
         println!("[rotate-ca] take a new backup: older backups use the old CA, which nodes no longer trust");
@@ -169,11 +170,17 @@ mod tests {
             (Stage::Trust, Stage::Finish, "kubernetes-0", 1),
         ];
         for (too_early, stage, signer, trusted) in stages {
-            assert!(next(state.clone(), too_early, Default::default(), LIFETIME, now).is_err(), "{too_early:?}");
-            state = next(state, stage, Default::default(), LIFETIME, now).expect("in order");
-            assert_eq!(next(state.clone(), stage, Default::default(), LIFETIME, now).ok().as_ref(), Some(&state));
+            assert!(
+                files_after_stage(state.clone(), too_early, Default::default(), LIFETIME, now).is_err(),
+                "{too_early:?}"
+            );
+            state = files_after_stage(state, stage, Default::default(), LIFETIME, now).expect("in order");
+            assert_eq!(
+                files_after_stage(state.clone(), stage, Default::default(), LIFETIME, now).ok().as_ref(),
+                Some(&state)
+            );
             let authority =
-                pki::Authority::load(&pki::Pair { cert_pem: state[BUNDLE].clone(), key_pem: state[KEY].clone() });
+                pki::Authority::load(&pki::CertAndKey { cert_pem: state[BUNDLE].clone(), key_pem: state[KEY].clone() });
             assert!(state[BUNDLE].starts_with(authority.expect("a pair").cert_pem()));
             assert_eq!(
                 (

@@ -9,16 +9,16 @@ use host_setup::files;
 use crate::config::{Host, Servers};
 use crate::paths::{self, PKI};
 
-const HIDDEN: [&str; 5] = ["/home", "/root", "/run/user", "/tmp", "/var/tmp"];
+const DIRS_HIDDEN_FROM_UNITS: [&str; 5] = ["/home", "/root", "/run/user", "/tmp", "/var/tmp"];
 
 /// Checks that the daemons could use the host's `certificatesDir`.
 pub fn check(host: &Host) -> anyhow::Result<()> {
     let Some(dir) = &host.cluster.certificates_dir else { return Ok(()) };
     ensure!(!dir.starts_with(PKI), "certificatesDir cannot be inside {PKI}");
     ensure!(
-        !HIDDEN.iter().any(|hidden| dir.starts_with(hidden)),
+        !DIRS_HIDDEN_FROM_UNITS.iter().any(|hidden| dir.starts_with(hidden)),
         "certificatesDir cannot be in {}, which the systemd units cannot read",
-        HIDDEN.join(", ")
+        DIRS_HIDDEN_FROM_UNITS.join(", ")
     );
     Ok(())
 }
@@ -31,14 +31,14 @@ pub fn link(host: &Host) -> anyhow::Result<()> {
 }
 
 /// Whether both paths lead to the same existing directory.
-pub fn is_same(one: &Path, other: &Path) -> bool {
+pub fn is_same_directory(one: &Path, other: &Path) -> bool {
     one.canonicalize().is_ok_and(|one| other.canonicalize().is_ok_and(|other| one == other))
 }
 
 fn link_at(link: &Path, dir: &Path) -> anyhow::Result<()> {
     ensure!(!dir.starts_with(link), "it must be outside {}", link.display());
     fs::create_dir_all(dir)?;
-    if is_same(link, dir) {
+    if is_same_directory(link, dir) {
         return Ok(());
     }
     if link.symlink_metadata().is_ok() {
@@ -77,8 +77,8 @@ fn remove_keys(dir: &Path, host: &Host, our_store: bool) -> anyhow::Result<()> {
 
 /// Checks the `caCertPath` of a `JoinConfiguration` against the cluster's configuration.
 pub fn check_ca_path(host: &Host, given: &Path) -> anyhow::Result<()> {
-    let expected = host.locate(paths::CA.as_ref());
-    ensure!(host.locate(given) == expected, "caCertPath must be {}, in certificatesDir", expected.display());
+    let expected = host.resolve_pki_path(paths::CA.as_ref());
+    ensure!(host.resolve_pki_path(given) == expected, "caCertPath must be {}, in certificatesDir", expected.display());
     Ok(())
 }
 

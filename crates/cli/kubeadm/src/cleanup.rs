@@ -12,36 +12,36 @@ use crate::paths::{self, ETC};
 use crate::{backup, deferred};
 
 /// Deleted with all their contents. Releases come last, so that an interrupted reset still finds the host's configuration.
-pub const DIRECTORIES: [&str; 5] =
-    [paths::KUBELET, paths::STORE, paths::DECISIONS, paths::CONTROLLER_MANAGER, paths::RELEASES];
+pub const DELETED_DIRS: [&str; 5] =
+    [paths::KUBELET, paths::STORE, paths::SCHEDULER_DECISIONS, paths::CONTROLLER_MANAGER, paths::RELEASES];
 /// Entries of `/etc/kubernetes` that are deleted, besides the kubeconfigs.
-const CONFIGURATION: [&str; 9] = [
+const DELETED_CONFIG_FILES: [&str; 9] = [
     "manifests",
     "pki",
     "tmp",
     paths::ENCRYPTION,
     paths::STORE_MEMBERS,
-    paths::RESTORING,
+    paths::RESTORE_MARKER,
     "cluster.json",
-    paths::SUPERSEDED,
-    paths::DOWNTIMES,
+    paths::FENCED_MARKER,
+    paths::STORE_DOWNTIMES,
 ];
 /// Directories that outlive a reset.
-const KEPT: [&str; 3] = ["/var/lib/coxswain-volumes", paths::SNAPSHOTS, paths::BACKUPS];
+const PRESERVED_DIRS: [&str; 3] = ["/var/lib/coxswain-volumes", paths::SNAPSHOTS, paths::BACKUPS];
 
 /// Deletes kubeadm's files in `/etc/kubernetes`, and the directory unless the administrator has files in it.
 /// If it is a symlink, deletes those files and the link, but no directory behind it.
 pub fn remove_configuration() -> anyhow::Result<()> {
     let is_link = Path::new(ETC).is_symlink();
     let kubeconfigs = Host { is_control_plane: true, ..Host::default() }.wanted(&Servers::new()).kubeconfigs;
-    let names = kubeconfigs.iter().map(|one| one.file.as_str()).chain(CONFIGURATION).chain(deferred::FILES);
+    let names = kubeconfigs.iter().map(|one| one.file.as_str()).chain(DELETED_CONFIG_FILES).chain(deferred::FILES);
     let ours = Vec::from_iter(names.map(paths::etc));
     if !is_link {
         system::unmount_below(ETC.as_ref())?;
     }
     for entry in fs::read_dir(ETC).into_iter().flatten() {
         let path = entry?.path();
-        let is_ours = ours.contains(&files::target_of_draft(&path).unwrap_or_else(|| path.clone()));
+        let is_ours = ours.contains(&files::target_of_temp_file(&path).unwrap_or_else(|| path.clone()));
         if is_ours && !(is_link && path.is_dir()) {
             files::remove(path)?;
         }
@@ -51,13 +51,13 @@ pub fn remove_configuration() -> anyhow::Result<()> {
 
 /// Fails if a directory that `reset` deletes holds a backup, or is where a link or bind mount keeps volumes or backups.
 pub fn check() -> anyhow::Result<()> {
-    let kept = Vec::from_iter(KEPT.iter().filter_map(|path| fs::metadata(path).ok()));
-    let roots = DIRECTORIES.into_iter().chain(CONFIGURATION).map(paths::etc).filter(|root| !root.is_symlink());
+    let kept = Vec::from_iter(PRESERVED_DIRS.iter().filter_map(|path| fs::metadata(path).ok()));
+    let roots = DELETED_DIRS.into_iter().chain(DELETED_CONFIG_FILES).map(paths::etc).filter(|root| !root.is_symlink());
     for root in roots.filter_map(|root| root.canonicalize().ok()) {
         // Mounts are detached, not deleted, and the files of pods go with the pods.
         let mut skipped = system::mounts_below(&root)?;
         skipped.push(root.join("pods"));
-        if let Some(path) = find_kept(&root, &kept, &skipped) {
+        if let Some(path) = find_preserved_path(&root, &kept, &skipped) {
             bail!(
                 "{} holds volumes or a backup, and reset would delete it: move it out of {}, or delete it with \
                  --skip-phases preflight",
@@ -69,7 +69,7 @@ pub fn check() -> anyhow::Result<()> {
     Ok(())
 }
 
-fn find_kept(path: &Path, kept: &[fs::Metadata], skipped: &[PathBuf]) -> Option<PathBuf> {
+fn find_preserved_path(path: &Path, kept: &[fs::Metadata], skipped: &[PathBuf]) -> Option<PathBuf> {
     if skipped.iter().any(|other| other == path) {
         return None;
     }
@@ -79,5 +79,5 @@ fn find_kept(path: &Path, kept: &[fs::Metadata], skipped: &[PathBuf]) -> Option<
         return Some(path.to_owned());
     }
     let entries = found.is_dir().then(|| fs::read_dir(path))?.ok()?;
-    entries.flatten().find_map(|entry| find_kept(&entry.path(), kept, skipped))
+    entries.flatten().find_map(|entry| find_preserved_path(&entry.path(), kept, skipped))
 }

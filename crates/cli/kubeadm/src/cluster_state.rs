@@ -17,7 +17,7 @@ use crate::paths;
 
 pub const PATH: &str = "/api/v1/namespaces/kube-system/configmaps/kubeadm-config";
 const KINDS: [&str; 3] = ["ClusterConfiguration", "KubeletConfiguration", "KubeProxyConfiguration"];
-const SERVER: &str = "server.";
+const SERVER_KEY_PREFIX: &str = "server.";
 /// Limits the former servers, because each can cost a worker that has lost its API servers a connection timeout.
 const MAX_FORMER: usize = 6;
 
@@ -47,7 +47,7 @@ impl ClusterState {
         };
         let mut servers = Servers::new();
         for (key, address) in map["data"].as_object().into_iter().flatten() {
-            if let Some(name) = key.strip_prefix(SERVER) {
+            if let Some(name) = key.strip_prefix(SERVER_KEY_PREFIX) {
                 servers.insert(name.to_owned(), address.as_str().unwrap_or_default().parse().context(key.clone())?);
             }
         }
@@ -100,7 +100,7 @@ impl ClusterState {
     }
 
     pub fn save_cache(&self) -> anyhow::Result<()> {
-        files::ensure(&cache_path(), &format!("{:#}\n", json!(self)), PRIVATE).map(drop)
+        files::write_if_changed(&cache_path(), &format!("{:#}\n", json!(self)), PRIVATE).map(drop)
     }
 }
 
@@ -150,7 +150,7 @@ pub fn upgrade_format(api: &Api) -> anyhow::Result<()> {
 }
 
 /// Returns the path of the file that records the configuration documents before and after a release's change.
-pub fn change_record(release: &str) -> PathBuf {
+pub fn change_record_path(release: &str) -> PathBuf {
     Path::new(paths::RELEASES).join(release).join("replaced.json")
 }
 
@@ -162,14 +162,14 @@ fn replace(api: &Api, before: &Value, after: &Value) -> anyhow::Result<()> {
     if before == after {
         return Ok(());
     }
-    files::write(&change_record("current"), &json!([before, after]).to_string(), PRIVATE)?;
+    files::write(&change_record_path("current"), &json!([before, after]).to_string(), PRIVATE)?;
     replace_documents(api, &api.get(PATH)?, after.clone())
 }
 
 /// Reads the documents before and after the change that was recorded with a release.
 fn recorded_change(release: &str) -> anyhow::Result<Option<[Value; 2]>> {
     let change =
-        files::read(&change_record(release))?.map(|text| serde_json::from_str::<[Value; 2]>(&text)).transpose()?;
+        files::read(&change_record_path(release))?.map(|text| serde_json::from_str::<[Value; 2]>(&text)).transpose()?;
     Ok(change.map(|both| both.map(|data| documents(&data))))
 }
 
@@ -181,7 +181,7 @@ pub fn finish_upload(api: &Api) -> anyhow::Result<()> {
 }
 
 /// Returns the ConfigMap as [`finish_upload`] would leave it, or `None` if that would change nothing.
-pub fn after_upload(map: &Value) -> anyhow::Result<Option<Value>> {
+pub fn preview_upload(map: &Value) -> anyhow::Result<Option<Value>> {
     let change = recorded_change("current")?.filter(|[before, _]| documents(&map["data"]) == *before);
     Ok(change.map(|[_, after]| json!({"data": after})))
 }
@@ -198,7 +198,7 @@ pub fn revert(api: &Api, release: &str) -> anyhow::Result<()> {
 }
 
 /// Returns the stored documents as one YAML file, as [`revert`] would leave them if a `release` is given.
-pub fn after_revert(api: &Api, release: Option<&str>) -> anyhow::Result<String> {
+pub fn preview_revert(api: &Api, release: Option<&str>) -> anyhow::Result<String> {
     let stored = documents(&api.get(PATH)?["data"]);
     let change = release.map(recorded_change).transpose()?.flatten().filter(|[_, after]| stored == *after);
     let data = change.map_or(stored, |[before, _]| before);
@@ -207,10 +207,10 @@ pub fn after_revert(api: &Api, release: Option<&str>) -> anyhow::Result<String> 
 
 /// Writes the ConfigMap with a new epoch, and with this host as the only control-plane node.
 pub fn initialize(api: &Api, host: &Host) -> anyhow::Result<()> {
-    let mut data = version_move::stored::with(configuration(host), host.kubernetes_versions.api_server);
+    let mut data = version_move::stored::data_with_version(configuration(host), host.kubernetes_versions.api_server);
     data["ca.crt"] = files::text(paths::CA)?.into();
     data["epoch"] = jiff::Timestamp::now().to_string().into();
-    data[format!("{SERVER}{}", host.name())] = host.address().to_string().into();
+    data[format!("{SERVER_KEY_PREFIX}{}", host.name())] = host.address().to_string().into();
     let map = json!({"metadata": {"name": "kubeadm-config"}, "data": data});
     match api.find(PATH)? {
         Some(_) => api.put(PATH, &map).map(drop),
@@ -220,7 +220,7 @@ pub fn initialize(api: &Api, host: &Host) -> anyhow::Result<()> {
 
 /// Sets the address of a node's API server, or removes it if `address` is `None`.
 pub fn set_server(api: &Api, name: &str, address: Option<SocketAddr>) -> anyhow::Result<()> {
-    api.merge(PATH, &json!({"data": {format!("{SERVER}{name}"): address}})).map(drop)
+    api.merge(PATH, &json!({"data": {format!("{SERVER_KEY_PREFIX}{name}"): address}})).map(drop)
 }
 
 #[cfg(test)]

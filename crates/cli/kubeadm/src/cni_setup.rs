@@ -25,7 +25,7 @@ const RESTART_DEADLINE: Duration = Duration::from_secs(60);
 
 /// Enables IPv4 forwarding now and at every boot.
 pub fn enable_forwarding() -> anyhow::Result<()> {
-    files::ensure(SYSCTL_FILE.as_ref(), "net.ipv4.ip_forward = 1\n", files::PUBLIC)?;
+    files::write_if_changed(SYSCTL_FILE.as_ref(), "net.ipv4.ip_forward = 1\n", files::PUBLIC_MODE)?;
     if files::text(IP_FORWARD)?.trim() == "1" {
         return Ok(());
     }
@@ -33,20 +33,20 @@ pub fn enable_forwarding() -> anyhow::Result<()> {
 }
 
 /// Copies the installed plugins into `dir`, and makes containerd search it. Its containers keep running.
-pub fn use_dir(socket: &str, dir: &str) -> anyhow::Result<()> {
+pub fn use_plugin_dir(socket: &str, dir: &str) -> anyhow::Result<()> {
     let searched = runtime::cni_dirs(socket);
-    let standard = host_setup::cni::find();
+    let standard = host_setup::cni::find_plugin_dir();
     let mut sources = searched.iter().map(Path::new).chain(standard.as_deref());
     sources
         .try_for_each(|source| copy_plugins(source, dir.as_ref()))
         .with_context(|| format!("failed to copy the CNI plugins into {dir}"))?;
-    let Some(old) = searched.first().filter(|_| !includes(&searched, dir)) else { return Ok(()) };
+    let Some(old) = searched.first().filter(|_| !contains_dir(&searched, dir)) else { return Ok(()) };
     let fix = format!("containerd searches {old} for CNI plugins: set its bin_dir to {dir} and restart it");
-    let config = with_dir(&files::text(CONTAINERD_CONFIG).context(fix.clone())?, old, dir);
+    let config = with_bin_dir(&files::text(CONTAINERD_CONFIG).context(fix.clone())?, old, dir);
     ensure!(config.contains(dir), fix);
-    reconfigure(&config)?;
+    reconfigure_containerd(&config)?;
     system::retry(RESTART_DEADLINE, || runtime::version(socket))?;
-    ensure!(includes(&runtime::cni_dirs(socket), dir), fix);
+    ensure!(contains_dir(&runtime::cni_dirs(socket), dir), fix);
     Ok(())
 }
 
@@ -56,14 +56,14 @@ pub fn use_dir(socket: &str, dir: &str) -> anyhow::Result<()> {
 pub fn undo() -> anyhow::Result<()> {
     files::remove(SYSCTL_FILE)?;
     let changed = files::read(CONTAINERD_CONFIG.as_ref())?.filter(|config| config.contains(ORIGINAL));
-    changed.map_or(Ok(()), |config| reconfigure(&restored(&config)))
+    changed.map_or(Ok(()), |config| reconfigure_containerd(&with_original_bin_dir(&config)))
 }
 
-fn includes(dirs: &[String], dir: &str) -> bool {
+fn contains_dir(dirs: &[String], dir: &str) -> bool {
     dirs.iter().any(|one| Path::new(one) == Path::new(dir))
 }
 
-fn reconfigure(config: &str) -> anyhow::Result<()> {
+fn reconfigure_containerd(config: &str) -> anyhow::Result<()> {
     let path = fs::canonicalize(CONTAINERD_CONFIG)?;
     files::write(&path, config, path.metadata()?.permissions().mode() & 0o777)?;
     system::systemctl("try-restart", &["containerd"]).map(drop)
@@ -83,16 +83,16 @@ fn copy_plugins(source: &Path, dir: &Path) -> std::io::Result<()> {
     Ok(())
 }
 
-fn sets_dir(line: &str) -> bool {
+fn sets_bin_dir(line: &str) -> bool {
     line.split('#').next().is_some_and(|code| code.contains("bin_dir"))
 }
 
 /// Replaces a directory in containerd's `bin_dir` or `bin_dirs`. Other lines stay as they are.
-fn with_dir(config: &str, old: &str, new: &str) -> String {
+fn with_bin_dir(config: &str, old: &str, new: &str) -> String {
     let (mut result, mut has_original) = (String::new(), false);
     for line in config.split_inclusive('\n') {
         let mut changed = line.to_owned();
-        for quote in ['"', '\''].into_iter().filter(|_| sets_dir(line)) {
+        for quote in ['"', '\''].into_iter().filter(|_| sets_bin_dir(line)) {
             changed = changed.replace(&format!("{quote}{old}{quote}"), &format!("{new:?}"));
         }
         if changed != line && !has_original {
@@ -105,10 +105,10 @@ fn with_dir(config: &str, old: &str, new: &str) -> String {
 }
 
 /// Undoes [`with_bin_dir`].
-fn restored(config: &str) -> String {
+fn with_original_bin_dir(config: &str) -> String {
     let (mut result, mut lines) = (String::new(), config.split_inclusive('\n').peekable());
     while let Some(line) = lines.next() {
-        let original = line.strip_prefix(ORIGINAL).filter(|_| lines.next_if(|next| sets_dir(next)).is_some());
+        let original = line.strip_prefix(ORIGINAL).filter(|_| lines.next_if(|next| sets_bin_dir(next)).is_some());
         result.push_str(original.unwrap_or(line));
     }
     result
@@ -127,10 +127,10 @@ mod tests {
             ("cni = { bin_dir = '/old' } # mine\n", "cni = { bin_dir = \"/new\" } # mine\n"),
         ] {
             let config = format!("{before}{others}");
-            let changed = with_dir(&config, "/old", "/new");
+            let changed = with_bin_dir(&config, "/old", "/new");
             assert_eq!(changed, format!("{ORIGINAL}{before}{after}{others}"));
-            assert_eq!(with_dir(&changed, "/old", "/new"), changed);
-            assert_eq!(restored(&with_dir(&changed, "/new", "/newer")), config);
+            assert_eq!(with_bin_dir(&changed, "/old", "/new"), changed);
+            assert_eq!(with_original_bin_dir(&with_bin_dir(&changed, "/new", "/newer")), config);
         }
     }
 

@@ -31,11 +31,12 @@ mod tests {
     use serde_json::json;
 
     use super::*;
-    use crate::config::{Arg, Purpose};
+    use crate::config::{Arg, ConfigCommand};
 
     fn kubespray() -> Host {
         let mut host = crate::config::tests::host(true);
-        host.overlay(Some("../../../tests/e2e/src/hosts/kubespray.yaml".as_ref()), Purpose::Init).expect("valid");
+        host.load_config_file(Some("../../../tests/e2e/src/hosts/kubespray.yaml".as_ref()), ConfigCommand::Init)
+            .expect("valid");
         host
     }
 

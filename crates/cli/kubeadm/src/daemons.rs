@@ -14,7 +14,7 @@ use host_setup::security;
 use serde_json::{Value, json};
 
 use crate::config::{self, Arg, External, Host, PodnetMode};
-use crate::paths::{self, AUDIT_LOG, CURRENT, ENCRYPTION, PKI, RESOLVED, STORE};
+use crate::paths::{self, AUDIT_LOG, CURRENT, ENCRYPTION, PKI, STORE, SYSTEMD_RESOLV_CONF};
 
 pub struct Daemon {
     /// The name of its unit and of its program.
@@ -33,8 +33,8 @@ pub const VIRTUAL_IP_PORT: u16 = 10246;
 pub const LOAD_BALANCER: &str = "kube-load-balancer";
 
 const ALL: [Daemon; 12] = [
-    Daemon { name: "kube-store", runs_on: Host::has_store, port: 2379, flags: store },
-    Daemon { name: "kube-apiserver", runs_on: |host| host.is_control_plane, port: 0, flags: apiserver },
+    Daemon { name: "kube-store", runs_on: Host::has_store, port: 2379, flags: store_flags },
+    Daemon { name: "kube-apiserver", runs_on: |host| host.is_control_plane, port: 0, flags: apiserver_flags },
     Daemon { name: CERTS_UNIT, runs_on: |_| true, port: CERTS_PORT, flags: |_| (Flags::default(), &[]) },
     Daemon {
         name: VIRTUAL_IP,
@@ -46,24 +46,24 @@ const ALL: [Daemon; 12] = [
         name: "kube-controller-manager",
         runs_on: |host| host.is_control_plane,
         port: 10257,
-        flags: controller_manager,
+        flags: controller_manager_flags,
     },
-    Daemon { name: "kube-scheduler", runs_on: |host| host.is_control_plane, port: 10259, flags: scheduler },
-    Daemon { name: "kubelet", runs_on: |_| true, port: 10250, flags: kubelet },
-    Daemon { name: "kube-proxy", runs_on: |host| !host.cluster.proxy.is_off(), port: 10256, flags: proxy },
-    Daemon { name: "kube-podnet", runs_on: |host| !host.cluster.podnet.is_off(), port: 10244, flags: podnet },
-    Daemon { name: LOAD_BALANCER, runs_on: Host::has_load_balancer_unit, port: 10244, flags: load_balancer },
+    Daemon { name: "kube-scheduler", runs_on: |host| host.is_control_plane, port: 10259, flags: scheduler_flags },
+    Daemon { name: "kubelet", runs_on: |_| true, port: 10250, flags: kubelet_flags },
+    Daemon { name: "kube-proxy", runs_on: |host| !host.cluster.proxy.is_off(), port: 10256, flags: proxy_flags },
+    Daemon { name: "kube-podnet", runs_on: |host| !host.cluster.podnet.is_off(), port: 10244, flags: podnet_flags },
+    Daemon { name: LOAD_BALANCER, runs_on: Host::has_load_balancer_unit, port: 10244, flags: load_balancer_flags },
     Daemon {
         name: "kube-dns",
         runs_on: |host| host.is_control_plane && !host.cluster.dns.is_off(),
         port: 53,
-        flags: dns,
+        flags: dns_flags,
     },
     Daemon {
         name: "kube-metrics",
         runs_on: |host| host.is_control_plane && !host.cluster.metrics.is_off(),
         port: 4443,
-        flags: metrics,
+        flags: metrics_flags,
     },
 ];
 
@@ -137,14 +137,14 @@ fn flag(Arg { name, value }: &Arg) -> String {
 }
 
 /// Returns the user's settings that can depend on the Kubernetes version.
-pub fn settings(host: &Host) -> version_move::Settings {
+pub fn version_sensitive_settings(host: &Host) -> version_move::DaemonSettings {
     let added =
         |name: &str| of(host).filter(|it| it.name == name).flat_map(|it| (it.flags)(host).1).map(flag).collect();
-    version_move::Settings::new(added, host.kubelet.clone())
+    version_move::DaemonSettings::new(added, host.kubelet.clone())
 }
 
 /// Returns the files of a release, apart from its programs.
-pub fn files(host: &Host) -> anyhow::Result<BTreeMap<String, String>> {
+pub fn release_files(host: &Host) -> anyhow::Result<BTreeMap<String, String>> {
     let mut all = BTreeMap::from([
         ("host.json".to_owned(), format!("{:#}\n", json!(host))),
         ("kubelet.yaml".to_owned(), format!("{:#}\n", kubelet_configuration(host))),
@@ -167,7 +167,7 @@ fn common_flags(host: &Host) -> daemon_flags::Cluster {
     let kind = Kind::Kubeadm {
         wildcard: if has_ipv6 { Ipv6Addr::UNSPECIFIED.into() } else { Ipv4Addr::UNSPECIFIED.into() },
         monitoring: host.cluster.has_monitoring(),
-        certificate_validity: host.validity(),
+        certificate_validity: host.certificate_validity(),
     };
     let (pods, services) = (networking.pod_subnet.to_string(), networking.service_subnet.to_string());
     daemon_flags::Cluster::new(kind, config::dirs(), host.address().ip(), &networking.dns_domain, &pods, &services)
@@ -175,23 +175,23 @@ fn common_flags(host: &Host) -> daemon_flags::Cluster {
 }
 
 pub fn peer_url(host: &Host) -> String {
-    format!("https://{}", host.at(2380))
+    format!("https://{}", host.address_with_port(2380))
 }
 
-fn store(host: &Host) -> (Flags, &[Arg]) {
+fn store_flags(host: &Host) -> (Flags, &[Arg]) {
     (common_flags(host).store(host.name(), STORE.as_ref(), [2379, 2380, 2381]), &host.cluster.etcd.local.extra_args)
 }
 
 /// Returns the API server's store and client files, before `extraArgs` apply.
-pub fn api_store(host: &Host) -> External {
+pub fn store_connection(host: &Host) -> External {
     host.cluster.etcd.external.clone().unwrap_or_else(|| {
         let [ca_file, cert_file, key_file] = STORE_CLIENT_FILES.map(|file| format!("{PKI}/{file}"));
         External { endpoints: vec!["https://127.0.0.1:2379".to_owned()], ca_file, cert_file, key_file }
     })
 }
 
-fn apiserver(host: &Host) -> (Flags, &[Arg]) {
-    let External { endpoints, ca_file, cert_file, key_file } = &api_store(host);
+fn apiserver_flags(host: &Host) -> (Flags, &[Arg]) {
+    let External { endpoints, ca_file, cert_file, key_file } = &store_connection(host);
     let store = match host.cluster.etcd.external {
         Some(_) => Store::External { endpoints, files: [ca_file, cert_file, key_file] },
         None => Store::Own(endpoints),
@@ -205,15 +205,15 @@ fn apiserver(host: &Host) -> (Flags, &[Arg]) {
     (common_flags(host).apiserver(host.address().port(), store, Some(&security)), &host.cluster.api_server.extra_args)
 }
 
-fn controller_manager(host: &Host) -> (Flags, &[Arg]) {
+fn controller_manager_flags(host: &Host) -> (Flags, &[Arg]) {
     (common_flags(host).controller_manager(), &host.cluster.controller_manager.extra_args)
 }
 
-fn scheduler(host: &Host) -> (Flags, &[Arg]) {
+fn scheduler_flags(host: &Host) -> (Flags, &[Arg]) {
     (common_flags(host).scheduler(), &host.cluster.scheduler.extra_args)
 }
 
-fn kubelet(host: &Host) -> (Flags, &[Arg]) {
+fn kubelet_flags(host: &Host) -> (Flags, &[Arg]) {
     let addresses = Vec::from_iter(host.addresses().map(|own| own.to_string())).join(",");
     let flags = common_flags(host).kubelet(host.name(), &addresses, format!("{CURRENT}/kubelet.yaml").as_ref());
     (flags, &host.local.node_registration.kubelet_extra_args)
@@ -228,7 +228,7 @@ pub fn kubelet_configuration(host: &Host) -> Value {
         common_flags(host).kubelet_configuration(&node.name, address, dns, &node.cri_socket, &paths::etc("manifests"));
     all["registerWithTaints"] = node.taints.clone().unwrap_or_else(|| Vec::from_iter(taint)).into();
     if host.has_resolved {
-        all["resolvConf"] = RESOLVED.into();
+        all["resolvConf"] = SYSTEMD_RESOLV_CONF.into();
     }
     merge(&mut all, &host.kubelet);
     // kube-certs rotates the certificates.
@@ -254,7 +254,7 @@ fn merge(ours: &mut Value, given: &Value) {
 }
 
 /// Flags override kube-proxy's configuration file, so kubeadm omits those for which the user's file has a value.
-fn proxy(host: &Host) -> (Flags, &[Arg]) {
+fn proxy_flags(host: &Host) -> (Flags, &[Arg]) {
     let field = |name: &str| host.proxy[name].as_str().unwrap_or_default();
     let flags = common_flags(host).proxy(host.name(), host.address().ip()).without(|flag| match flag {
         "cluster-cidr" => !field("clusterCIDR").is_empty(),
@@ -266,7 +266,7 @@ fn proxy(host: &Host) -> (Flags, &[Arg]) {
     (flags.with_each("config", (!host.proxy.is_null()).then(|| format!("{CURRENT}/kube-proxy.yaml"))), &[])
 }
 
-fn podnet(host: &Host) -> (Flags, &[Arg]) {
+fn podnet_flags(host: &Host) -> (Flags, &[Arg]) {
     let mode = match host.cluster.podnet.mode {
         None | Some(PodnetMode::Direct) => None,
         Some(PodnetMode::Vxlan) => Some("vxlan"),
@@ -275,15 +275,15 @@ fn podnet(host: &Host) -> (Flags, &[Arg]) {
     (common_flags(host).podnet(host.name(), host.address().ip(), mode), &[])
 }
 
-fn load_balancer(host: &Host) -> (Flags, &[Arg]) {
+fn load_balancer_flags(host: &Host) -> (Flags, &[Arg]) {
     (common_flags(host).load_balancer(host.name(), host.address().ip()), &[])
 }
 
-fn dns(host: &Host) -> (Flags, &[Arg]) {
+fn dns_flags(host: &Host) -> (Flags, &[Arg]) {
     (common_flags(host).dns(), &host.cluster.dns.extra_args)
 }
 
-fn metrics(host: &Host) -> (Flags, &[Arg]) {
+fn metrics_flags(host: &Host) -> (Flags, &[Arg]) {
     (common_flags(host).metrics(), &[])
 }
 
@@ -297,7 +297,7 @@ mod tests {
         let with = |name: &str, value: &str| {
             let mut host = host(true);
             host.cluster.api_server.extra_args.push(Arg { name: name.into(), value: value.into() });
-            files(&host).map(|all| all["kube-apiserver.env"].clone())
+            release_files(&host).map(|all| all["kube-apiserver.env"].clone())
         };
         let env = with("audit-log-path", "-").expect("flags");
         assert!(
@@ -313,11 +313,11 @@ mod tests {
     #[test]
     fn a_move_writes_the_files_that_a_new_release_would_have() -> anyhow::Result<()> {
         let (mut host, dir) = (host(true), tempfile::tempdir()?);
-        files(&host)?.iter().try_for_each(|(name, text)| std::fs::write(dir.path().join(name), text))?;
+        release_files(&host)?.iter().try_for_each(|(name, text)| std::fs::write(dir.path().join(name), text))?;
         for (api_server, others, flags) in [("1.37", "1.36", 1), ("1.37", "1.37", 5), ("1.36", "1.36", 0)] {
             host.kubernetes_versions = serde_json::from_value(json!({"apiServer": api_server, "others": others}))?;
-            version_move::configure(dir.path(), host.kubernetes_versions)?;
-            let all = files(&host)?;
+            version_move::write_versions(dir.path(), host.kubernetes_versions)?;
+            let all = release_files(&host)?;
             assert_eq!(all.values().filter(|text| text.contains("--emulated-version=1.37")).count(), flags);
             for (name, text) in all {
                 assert_eq!(std::fs::read_to_string(dir.path().join(name))?, text);
@@ -331,7 +331,7 @@ mod tests {
         let mut host = host(true);
         for is_on in [false, true] {
             host.cluster.monitoring = Some(is_on);
-            let all = files(&host).expect("flags");
+            let all = release_files(&host).expect("flags");
             for (unit, flag) in [
                 ("kube-store", "=http://127.0.0.1:2381,http://192.0.2.1:2381"),
                 ("kube-controller-manager", "--bind-address=0.0.0.0"),
@@ -347,7 +347,7 @@ mod tests {
     fn an_address_pool_is_announced_under_any_cni_plugin() {
         let mut host = host(false);
         let announcers = |host: &Host| {
-            let all = files(host).expect("flags").into_iter();
+            let all = release_files(host).expect("flags").into_iter();
             Vec::from_iter(all.filter(|(_, text)| text.contains("--load-balancer-addresses=")).map(|(name, _)| name))
         };
         host.cluster.podnet.disabled = Some(true);
@@ -365,7 +365,7 @@ mod tests {
         host.cluster.podnet.disabled = Some(true);
         let pool = Arg { name: "load-balancer-addresses".into(), value: "192.0.2.128/28".into() };
         host.cluster.controller_manager.extra_args.push(pool);
-        files(&host)?.iter().try_for_each(|(name, text)| std::fs::write(dir.path().join(name), text))?;
+        release_files(&host)?.iter().try_for_each(|(name, text)| std::fs::write(dir.path().join(name), text))?;
         assert_eq!(Host::of_release(dir.path())?, Some(host));
         std::fs::remove_file(dir.path().join("kube-load-balancer.env"))?;
         assert!(Host::of_release(dir.path())?.is_some_and(|old| !names(&old).contains(&LOAD_BALANCER)));
@@ -408,8 +408,8 @@ mod tests {
         let mut host = host(false);
         for (podnet, is_vxlan) in [("{}", false), ("{mode: vxlan}", true), ("{}", true), ("{mode: direct}", false)] {
             let text = format!("{{apiVersion: kubeadm.k8s.io/v1beta4, kind: ClusterConfiguration, podnet: {podnet}}}");
-            host.overlay_text(&text, crate::config::Purpose::Init).expect("valid");
-            let files = files(&host).expect("valid");
+            host.load_config_text(&text, crate::config::ConfigCommand::Init).expect("valid");
+            let files = release_files(&host).expect("valid");
             assert_eq!(files["kube-podnet.env"].contains("--mode=vxlan"), is_vxlan, "{podnet}");
         }
     }

@@ -33,7 +33,7 @@ const RETRY_MAX: Duration = Duration::from_secs(30);
 
 #[derive(Clone, Debug, PartialEq, Deserialize, Serialize)]
 #[serde(tag = "write", rename_all = "camelCase", rename_all_fields = "camelCase")]
-pub enum Write {
+pub enum DeferredWrite {
     /// Makes this host the only control-plane node in `kubeadm-config`, as long as that has the backup's epoch.
     RestoredConfig {
         backup_epoch: String,
@@ -47,14 +47,14 @@ pub enum Write {
 }
 
 #[derive(Deserialize, Serialize)]
-struct Record {
+struct DeferralRecord {
     #[serde(flatten)]
-    write: Write,
+    write: DeferredWrite,
     /// The error with which admission control first refused the write.
     reason: String,
 }
 
-impl Write {
+impl DeferredWrite {
     fn path(&self) -> PathBuf {
         let [restored, config, format, address, labels, addons] = FILES;
         paths::etc(match self {
@@ -104,7 +104,7 @@ impl Write {
         work: &dyn Fn(&Api) -> anyhow::Result<()>,
     ) -> anyhow::Result<()> {
         let limit = if matches!(self, Self::Addons(options) if options.is_new) { LONG_LIMIT } else { STEP_LIMIT };
-        let refused = system::retry(timeout, || Refused::catch(work(&host.api()?.with_write_limit(limit))))?;
+        let refused = system::retry(timeout, || Refused::from_result(work(&host.api()?.with_write_limit(limit))))?;
         let Some(refused) = refused else { return files::remove(self.path()) };
         eprintln!(
             "warning: could not update {}: {refused}\nkube-certs repeats this update until admission accepts it, \
@@ -112,7 +112,11 @@ impl Write {
             self.describe()
         );
         let path = self.path();
-        files::write(&path, &json!(Record { write: self, reason: refused.to_string() }).to_string(), files::PRIVATE)
+        files::write(
+            &path,
+            &json!(DeferralRecord { write: self, reason: refused.to_string() }).to_string(),
+            files::PRIVATE,
+        )
     }
 }
 
@@ -127,7 +131,7 @@ fn label_node(api: &Api, host: &Host) -> anyhow::Result<()> {
     api.merge(&path, &json!({"metadata": {"labels": labels}})).map(drop)
 }
 
-fn load(name: &str) -> anyhow::Result<Option<Record>> {
+fn load(name: &str) -> anyhow::Result<Option<DeferralRecord>> {
     let path = paths::etc(name);
     let record = files::read(&path)?.map(|text| serde_json::from_str(&text)).transpose();
     record.with_context(|| format!("{} is corrupt: delete it, and run `kubeadm upgrade apply`", path.display()))
@@ -145,21 +149,21 @@ pub fn check(_: &Host) -> anyhow::Result<String> {
 }
 
 /// Repeats one write, if it is deferred.
-fn repeat(name: &str, host: &Host) -> anyhow::Result<()> {
-    let Some(Record { write, .. }) = load(name)? else { return Ok(()) };
+fn retry_write(name: &str, host: &Host) -> anyhow::Result<()> {
+    let Some(DeferralRecord { write, .. }) = load(name)? else { return Ok(()) };
     write.send(&host.api()?.with_write_limit(LONG_LIMIT), host)?;
     tracing::info!(update = write.describe(), "completed a deferred update");
     files::remove(write.path())
 }
 
 /// Starts the thread that repeats deferred writes. Send to it when one may have been added.
-pub fn spawn(host: Host) -> SyncSender<()> {
+pub fn spawn_retry_thread(host: Host) -> SyncSender<()> {
     let (wake, woken) = mpsc::sync_channel(1);
     std::thread::spawn(move || {
         while woken.recv().is_ok() {
             let (mut delay, mut logged) = (RETRY_FIRST, Vec::new());
             loop {
-                let errors = FILES.iter().filter_map(|name| repeat(name, &host).err());
+                let errors = FILES.iter().filter_map(|name| retry_write(name, &host).err());
                 let errors = Vec::from_iter(errors.map(|error| format!("{error:#}")));
                 if errors.is_empty() {
                     break;
@@ -183,12 +187,15 @@ mod tests {
     fn records_keep_their_format() -> anyhow::Result<()> {
         let addons = addons::Options { is_new: false, keeps_ingress_image: true };
         for (text, write) in [
-            (r#""write": "restoredConfig", "backupEpoch": "1""#, Write::RestoredConfig { backup_epoch: "1".into() }),
-            (r#""write": "nodeLabels""#, Write::NodeLabels),
-            (r#""write": "addons", "isNew": false, "keepsIngressImage": true"#, Write::Addons(addons)),
+            (
+                r#""write": "restoredConfig", "backupEpoch": "1""#,
+                DeferredWrite::RestoredConfig { backup_epoch: "1".into() },
+            ),
+            (r#""write": "nodeLabels""#, DeferredWrite::NodeLabels),
+            (r#""write": "addons", "isNew": false, "keepsIngressImage": true"#, DeferredWrite::Addons(addons)),
         ] {
             let text = format!(r#"{{{text}, "reason": "denied"}}"#);
-            let record: Record = serde_json::from_str(&text)?;
+            let record: DeferralRecord = serde_json::from_str(&text)?;
             assert_eq!(record.write, write);
             assert_eq!(json!(record), serde_json::from_str::<serde_json::Value>(&text)?);
         }

@@ -30,11 +30,11 @@ use host_setup::rest::{Api, has_condition};
 use host_setup::{files, system};
 
 use self::finding::Finding;
-pub use self::peers::store;
-use self::runner::Show;
+pub use self::peers::check_store;
+use self::runner::OutputFilter;
 use crate::config::Host;
-use crate::health::Health;
-use crate::release::state::State;
+use crate::health::HealthEndpoint;
+use crate::release::state::UpgradeState;
 use crate::runtime;
 use crate::{daemons, paths, release};
 
@@ -48,21 +48,21 @@ pub struct Args {
     #[arg(long)]
     kubeconfig: Option<PathBuf>,
     /// Namespace of the probe pods
-    #[arg(long, short, default_value = "kube-system", value_parser = namespace)]
+    #[arg(long, short, default_value = "kube-system", value_parser = parse_namespace)]
     namespace: String,
     /// Create no probe pods, and skip the checks that need them
     #[arg(long)]
     no_pods: bool,
     /// Time limit of the whole run, from 15s to 1h
-    #[arg(long, default_value = "18s", value_parser = timeout)]
+    #[arg(long, default_value = "18s", value_parser = parse_timeout)]
     timeout: Duration,
 }
 
-fn namespace(text: &str) -> Result<String, String> {
+fn parse_namespace(text: &str) -> Result<String, String> {
     api::names::dns_1123_label(text).into_iter().next().map_or_else(|| Ok(text.to_owned()), Err)
 }
 
-fn timeout(text: &str) -> anyhow::Result<Duration> {
+fn parse_timeout(text: &str) -> anyhow::Result<Duration> {
     let timeout = gosyntax::duration::parse(text)?;
     ensure!((15..=3600).contains(&timeout.as_secs()), "must be from 15s to 1h");
     Ok(timeout)
@@ -89,31 +89,31 @@ const fn check(name: &'static str, when: When, run: fn(&Host) -> anyhow::Result<
 }
 
 const CHECKS: &[Check] = &[
-    check("IsPrivilegedUser", When::Always, root, "run kubeadm as root, for example with sudo"),
-    check("Systemd", When::Always, systemd, "boot the host with systemd and install the coxswain package"),
+    check("IsPrivilegedUser", When::Always, check_root, "run kubeadm as root, for example with sudo"),
+    check("Systemd", When::Always, check_systemd, "boot the host with systemd and install the coxswain package"),
     check(
         "Programs",
         When::Always,
-        programs,
+        check_programs,
         "apt install iptables nftables containernetworking-plugins, or the same with dnf",
     ),
     check(
         "CRI",
         When::Always,
-        runtime,
+        check_runtime,
         "install containerd (Docker's containerd.io works too), enable its CRI plugin, and run `systemctl start containerd`; \
          for another runtime, start it and set --cri-socket",
     ),
-    check("Swap", When::Always, swap, "run `swapoff -a`, or set failSwapOn: false in the KubeletConfiguration"),
+    check("Swap", When::Always, check_swap, "run `swapoff -a`, or set failSwapOn: false in the KubeletConfiguration"),
     check(
         "Address",
         When::Always,
-        address,
+        check_address,
         "set --apiserver-advertise-address or --node-ip to an IP address of this host; on a node of a cluster, run \
          `kubeadm change-address`",
     ),
     check("KernelFeatures", When::Always, kernel::features, "see \"Kernel modules\" in the manual's reference.md"),
-    check("Kernel", When::Always, kernel, "cp /usr/share/coxswain/cis.conf /etc/sysctl.d/ && sysctl --system"),
+    check("Kernel", When::Always, check_kernel, "cp /usr/share/coxswain/cis.conf /etc/sysctl.d/ && sysctl --system"),
     check(
         "VirtualIPSubnet",
         When::BeforeSetup,
@@ -125,7 +125,7 @@ const CHECKS: &[Check] = &[
     check(
         "DirAvailable",
         When::BeforeSetup,
-        no_data,
+        check_no_existing_data,
         "if the data is no longer needed, delete it with `kubeadm reset`",
     ),
     check(
@@ -137,48 +137,53 @@ const CHECKS: &[Check] = &[
     check(
         "Files",
         When::Running,
-        named_files,
+        check_flag_files,
         "kube-certs recreates certificates and kubeconfigs if admin.conf or kubelet.conf exists (otherwise run \
          `kubeadm reset` and join again); copy other files from a control-plane node or a backup",
     ),
     check(
         "Daemons",
         When::Running,
-        units,
+        check_units,
         "check `journalctl -u UNIT`, then run `systemctl reset-failed UNIT` and `systemctl restart UNIT`",
     ),
-    check("Release", When::Running, release, "rerun `kubeadm upgrade apply` or `kubeadm upgrade rollback`"),
-    check("Enabled", When::Running, enabled, "run `systemctl enable UNIT`"),
-    check("Listening", When::Running, listening, "check `journalctl -u UNIT`"),
-    check("Health", When::Running, health, "check `journalctl -u UNIT`; to undo an upgrade: kubeadm upgrade rollback"),
+    check("Release", When::Running, check_release, "rerun `kubeadm upgrade apply` or `kubeadm upgrade rollback`"),
+    check("Enabled", When::Running, check_units_enabled, "run `systemctl enable UNIT`"),
+    check("Listening", When::Running, check_listening, "check `journalctl -u UNIT`"),
+    check(
+        "Health",
+        When::Running,
+        check_health,
+        "check `journalctl -u UNIT`; to undo an upgrade: kubeadm upgrade rollback",
+    ),
     check(
         "Certificates",
         When::Running,
-        credentials::certificates,
+        credentials::check_certificates,
         "check `journalctl -u kube-certs`; a worker whose Node was deleted must join again; to replace `ca`, run \
          `kubeadm certs rotate-ca`",
     ),
     check(
         "Keys",
         When::Running,
-        credentials::keys,
+        credentials::check_keys,
         "copy CA files, sa.key, sa.pub or encryption.yaml from another control-plane node or a backup; for other \
          keys, run `kubeadm certs renew all`",
     ),
     check(
         "FileModes",
         When::Running,
-        credentials::modes,
+        credentials::check_file_modes,
         "run `chown root:` on the listed paths, `chmod go-rwx` on the readable ones and `chmod go-w` on the others",
     ),
     check(
         "DiskSpace",
         When::Running,
-        |_| disk::space(&[paths::STORE, paths::KUBELET, "/var/lib/containerd", "/var/log", paths::ETC]),
+        |_| disk::check_free_space(&[paths::STORE, paths::KUBELET, "/var/lib/containerd", "/var/log", paths::ETC]),
         "find what fills it with `du -xh --max-depth=3 / | sort -h | tail`, or enlarge it; delete nothing in \
          /var/lib/kube-store or /var/lib/coxswain-volumes",
     ),
-    check("Store", When::Running, store, "start the etcd members that are down, or repair the network"),
+    check("Store", When::Running, check_store, "start the etcd members that are down, or repair the network"),
     check("StoreQuota", When::Running, peers::store_quota, "run `kubeadm recover quota`"),
     check(
         "LeaseStore",
@@ -189,14 +194,14 @@ const CHECKS: &[Check] = &[
     check(
         "APIServers",
         When::Running,
-        peers::servers,
+        peers::check_api_servers,
         "run `kubeadm doctor` on the listed node; if it has moved, run `kubeadm recover worker ADDRESS` on workers; if it \
          is permanently lost, run `kubeadm remove-node NAME` on another control-plane node",
     ),
     check(
         "API",
         When::Running,
-        peers::api_answers,
+        peers::check_api,
         "fix Store and APIServers first; if they pass, check the load balancer or virtual IP in front of the API servers",
     ),
     check(
@@ -220,7 +225,7 @@ const CHECKS: &[Check] = &[
     check(
         "Reach",
         When::Running,
-        peers::reach,
+        peers::check_peer_ports,
         "start the listed node, run `kubeadm doctor` on it, and open the port in any firewall between the nodes",
     ),
     check(
@@ -247,7 +252,7 @@ const CHECKS: &[Check] = &[
         |host| crate::registries::cluster::check(Ok(peers::api(host)?), host.name()),
         "run `kubeadm registries sync` here, or `kubeadm registries apply FILE` on a control-plane node",
     ),
-    check("Clock", When::Running, peers::clock, "run `timedatectl set-ntp true` on both hosts"),
+    check("Clock", When::Running, peers::check_clock_skew, "run `timedatectl set-ntp true` on both hosts"),
     check("Node", When::Running, node_conditions, "check `kubectl describe node` and `journalctl -u kubelet`"),
     check(
         "Volumes",
@@ -259,33 +264,33 @@ const CHECKS: &[Check] = &[
     check(
         "Sysctls",
         When::Running,
-        network::sysctls,
+        network::check_sysctls,
         "run `modprobe br_netfilter; sysctl -w NAME=1`, and check /etc/sysctl.d for conflicting values",
     ),
     check(
         "Rules",
         When::Running,
-        network::rules,
+        network::check_rules,
         "run `systemctl restart kube-proxy kube-podnet`, and check whether a firewall service flushes their rules",
     ),
-    check("CNI", When::Running, network::cni, "remove that file, or disable podnet to use another CNI plugin"),
+    check("CNI", When::Running, network::check_cni, "remove that file, or disable podnet to use another CNI plugin"),
     check(
         "CNIPlugins",
         When::Running,
-        network::cni_plugins,
+        network::check_cni_plugins,
         "install a CNI plugin, set cniBinDir in the ClusterConfiguration to its directory (usually /opt/cni/bin), and \
          run `kubeadm upgrade apply`",
     ),
     check(
         "DNSPod",
         When::Running,
-        network::dns_pod,
+        network::check_dns_pod,
         "check `kubectl -n kube-system describe pods -l k8s-app=kube-dns`; `kubeadm upgrade apply` loads a missing image",
     ),
     check(
         "Firewall",
         When::Running,
-        network::firewall,
+        network::check_firewall,
         "allow forwarding to and from the pod subnet in the host firewall",
     ),
 ];
@@ -295,7 +300,7 @@ fn host_checks(host: &Arc<Host>, when: When) -> Vec<runner::Check> {
         let (host, Check { name, run, fix, .. }) = (host.clone(), *check);
         runner::Check::new(name, fix, move || {
             let finding = Finding::of(run(&host));
-            let unit = finding.mentioned(&daemons::all()).filter(|_| fix.contains("UNIT"));
+            let unit = finding.first_mentioned_name(&daemons::all()).filter(|_| fix.contains("UNIT"));
             vec![unit.into_iter().fold(finding, |finding, unit| finding.with_fix(fix.replace("UNIT", unit)))]
         })
     };
@@ -305,9 +310,9 @@ fn host_checks(host: &Arc<Host>, when: When) -> Vec<runner::Check> {
 /// Runs the preflight checks, and prints those that fail. Those named in `ignored`, or all of them with `all`, only
 /// warn.
 pub fn preflight(host: &Host, when: When, ignored: &[String]) -> anyhow::Result<()> {
-    let is_ignored = |check: &str| ignored.iter().any(|name| is_named(check, name));
+    let is_ignored = |check: &str| ignored.iter().any(|name| matches_check_name(check, name));
     let checks = host_checks(&Arc::new(host.clone()), when);
-    runner::run(checks, PREFLIGHT_TIMEOUT, Show::Problems, is_ignored, &mut std::io::stdout())
+    runner::run(checks, PREFLIGHT_TIMEOUT, OutputFilter::Problems, is_ignored, &mut std::io::stdout())
 }
 
 /// Runs `kubeadm doctor`.
@@ -337,11 +342,11 @@ pub fn run(host: Host, args: Args) -> anyhow::Result<()> {
     let connect = admin.clone();
     checks.extend(cluster::checks(timeout, has_proxies, move || connect()));
     checks.extend(probe::checks(settings, timeout, move || if no_pods { bail!("--no-pods is set") } else { admin() }));
-    runner::run(checks, timeout, Show::All, |_| false, &mut std::io::stdout())
+    runner::run(checks, timeout, OutputFilter::All, |_| false, &mut std::io::stdout())
 }
 
 /// Whether a value of `--ignore-preflight-errors` names a check. Upstream's names have a suffix, as in `Port-6443`.
-fn is_named(check: &str, given: &str) -> bool {
+fn matches_check_name(check: &str, given: &str) -> bool {
     let given = given.split('-').next().unwrap_or_default().to_lowercase();
     let is_alias = matches!((&*given, check), ("port", "Ports") | ("systemverification", "KernelFeatures"));
     given == "all" || given == check.to_lowercase() || is_alias
@@ -353,27 +358,27 @@ fn fail_on_any(faults: impl IntoIterator<Item = String>, good: impl Into<String>
     if faults.is_empty() { Ok(good.into()) } else { bail!(faults.join("; ")) }
 }
 
-fn root(_: &Host) -> anyhow::Result<String> {
+fn check_root(_: &Host) -> anyhow::Result<String> {
     fail_on_any(
         (!nix::unistd::geteuid().is_root()).then(|| "user is not running as root".to_owned()),
         "running as root",
     )
 }
 
-fn systemd(_: &Host) -> anyhow::Result<String> {
+fn check_systemd(_: &Host) -> anyhow::Result<String> {
     ensure!(Path::new("/run/systemd/system").exists(), "systemd is not running");
     system::systemctl("cat", &daemons::all()).map(|_| "all units are installed".to_owned())
 }
 
-fn programs(host: &Host) -> anyhow::Result<String> {
+fn check_programs(host: &Host) -> anyhow::Result<String> {
     let missing = ["iptables-restore", "nft"].into_iter().filter(|name| system::run(name, &["--version"]).is_err());
     // Another network add-on installs its own plugins.
     let socket = (!host.cluster.podnet.is_off()).then_some(host.local.node_registration.cri_socket.as_str());
-    let plugins = cni::problem(&socket.map(runtime::cni_dirs).unwrap_or_default());
+    let plugins = cni::find_plugin_problem(&socket.map(runtime::cni_dirs).unwrap_or_default());
     fail_on_any(missing.map(|name| format!("{name} is missing")).chain(plugins), "all required programs are installed")
 }
 
-fn runtime(host: &Host) -> anyhow::Result<String> {
+fn check_runtime(host: &Host) -> anyhow::Result<String> {
     let socket = &host.local.node_registration.cri_socket;
     let version = runtime::version(socket).map_err(runtime::explain_disabled_cri)?;
     let configuration = system::run("containerd", &["config", "dump"]).unwrap_or_default();
@@ -400,7 +405,7 @@ fn component_configs(host: &Host) -> anyhow::Result<String> {
     crate::component_configs::check(host).map(|_| String::new())
 }
 
-fn swap(host: &Host) -> anyhow::Result<String> {
+fn check_swap(host: &Host) -> anyhow::Result<String> {
     let is_on = files::text("/proc/swaps").is_ok_and(|table| table.lines().count() > 1);
     fail_on_any(
         (is_on && host.kubelet["failSwapOn"] != false).then(|| "swap is enabled".to_owned()),
@@ -409,7 +414,7 @@ fn swap(host: &Host) -> anyhow::Result<String> {
 }
 
 /// Checks the kernel settings without which the kubelet would not start.
-fn kernel(host: &Host) -> anyhow::Result<String> {
+fn check_kernel(host: &Host) -> anyhow::Result<String> {
     if host.kubelet["protectKernelDefaults"] != true {
         return Ok("skipped: protectKernelDefaults is not enabled".to_owned());
     }
@@ -427,7 +432,7 @@ fn sysctl(key: &str) -> Option<String> {
 }
 
 /// Checks that the files that the daemons' flags name exist, because a running daemon needs them at its next start.
-fn named_files(host: &Host) -> anyhow::Result<String> {
+fn check_flag_files(host: &Host) -> anyhow::Result<String> {
     let args = daemons::of(host).map(|daemon| daemon.args(host)).collect::<anyhow::Result<Vec<_>>>()?.concat();
     let is_read = |path: &&str| path.starts_with(paths::ETC) || path.starts_with(paths::CURRENT);
     let named = args.iter().filter_map(|arg| Some(arg.split_once('=')?.1)).flat_map(|value| value.split(','));
@@ -436,7 +441,7 @@ fn named_files(host: &Host) -> anyhow::Result<String> {
     fail_on_any(missing.map(|path| format!("{path} is missing")), format!("all {} required files exist", all.len()))
 }
 
-fn address(host: &Host) -> anyhow::Result<String> {
+fn check_address(host: &Host) -> anyhow::Result<String> {
     let is_foreign = |ip: &std::net::IpAddr| ip.is_loopback() || TcpListener::bind((*ip, 0)).is_err();
     let foreign =
         host.addresses().filter(is_foreign).map(|ip| format!("{ip} is not a non-loopback address of this host"));
@@ -449,7 +454,8 @@ fn ports(host: &Host) -> Vec<(&'static str, [SocketAddr; 2])> {
     let peers = host.has_store().then(|| ("kube-store", at(2380)));
     let reached = |daemon: &daemons::Daemon| {
         let port = daemon.port(host);
-        let Some(health) = Health::of(daemon, host).filter(|health| health.default_address.port() == port) else {
+        let Some(health) = HealthEndpoint::of(daemon, host).filter(|health| health.default_address.port() == port)
+        else {
             return Some((daemon.name, at(port)));
         };
         let moved = health.address(&system::arguments(daemon.name).or_else(|| daemon.args(host).ok())?)?;
@@ -460,20 +466,20 @@ fn ports(host: &Host) -> Vec<(&'static str, [SocketAddr; 2])> {
 
 fn free_ports(host: &Host) -> anyhow::Result<String> {
     // kube-dns does not listen on loopback, which is left to the host's own resolver.
-    let is_taken = |at: &[SocketAddr; 2]| at[..if at[0].port() == 53 { 1 } else { 2 }].iter().any(is_served);
+    let is_taken = |at: &[SocketAddr; 2]| at[..if at[0].port() == 53 { 1 } else { 2 }].iter().any(is_port_in_use);
     let taken = ports(host).into_iter().filter(|(_, at)| is_taken(at));
     fail_on_any(taken.map(|(name, at)| format!("port {}, required by {name}, is in use", at[0].port())), "")
 }
 
-fn is_served(address: &SocketAddr) -> bool {
+fn is_port_in_use(address: &SocketAddr) -> bool {
     TcpStream::connect_timeout(address, Duration::from_secs(1)).is_ok()
 }
 
-fn no_data(_: &Host) -> anyhow::Result<String> {
+fn check_no_existing_data(_: &Host) -> anyhow::Result<String> {
     fail_on_any((!files::is_empty(paths::STORE)).then(|| format!("{} is not empty", paths::STORE)), "")
 }
 
-pub fn units(host: &Host) -> anyhow::Result<String> {
+pub fn check_units(host: &Host) -> anyhow::Result<String> {
     let state = |name| {
         system::systemctl("is-active", &[name])
             .err()
@@ -485,50 +491,50 @@ pub fn units(host: &Host) -> anyhow::Result<String> {
     )
 }
 
-fn release(host: &Host) -> anyhow::Result<String> {
+fn check_release(host: &Host) -> anyhow::Result<String> {
     match release::state(host)? {
-        State::Settled { current, .. } => Ok(current),
-        State::Stale { current, running, .. } => {
+        UpgradeState::Settled { current, .. } => Ok(current),
+        UpgradeState::Stale { current, running, .. } => {
             bail!("the upgrade to {current} is not applied: daemons run {running}")
         }
-        State::Upgrading { from, to } | State::RollingBack { from, to } => {
+        UpgradeState::Upgrading { from, to } | UpgradeState::RollingBack { from, to } => {
             bail!("the upgrade or rollback from {from} to {to} was interrupted")
         }
     }
 }
 
-fn enabled(host: &Host) -> anyhow::Result<String> {
+fn check_units_enabled(host: &Host) -> anyhow::Result<String> {
     let off = daemons::of(host).filter(|daemon| system::systemctl("is-enabled", &[daemon.name]).is_err());
     fail_on_any(off.map(|daemon| format!("{} is not enabled at boot", daemon.name)), "all units are enabled")
 }
 
 /// Asks the health endpoint of each running daemon that has one.
-pub fn health(host: &Host) -> anyhow::Result<String> {
+pub fn check_health(host: &Host) -> anyhow::Result<String> {
     let fault = |daemon: &daemons::Daemon| {
-        let health = Health::of(daemon, host)?;
+        let health = HealthEndpoint::of(daemon, host)?;
         let url = health.url(health.address(&system::arguments(daemon.name)?)?);
         let error =
             Api::anonymous(&url).and_then(|server| server.with_timeout(REQUEST_TIMEOUT).get(health.path)).err()?;
-        Some(format!("{}: {}", daemon.name, one_line(&format!("{error:#}"))))
+        Some(format!("{}: {}", daemon.name, summarize_failed_checks(&format!("{error:#}"))))
     };
     fail_on_any(system::in_parallel(daemons::of(host), fault).into_iter().flatten(), "the daemons that run are healthy")
 }
 
 /// Reduces the output of a health endpoint to the checks that failed.
-fn one_line(output: &str) -> String {
+fn summarize_failed_checks(output: &str) -> String {
     let failed = output.lines().filter_map(|line| line.strip_prefix("[-]")).collect::<Vec<_>>().join(", ");
     if failed.is_empty() { output.replace('\n', " ") } else { failed }
 }
 
-fn listening(host: &Host) -> anyhow::Result<String> {
-    let missing = ports(host).into_iter().filter(|(_, at)| !at.iter().any(is_served));
+fn check_listening(host: &Host) -> anyhow::Result<String> {
+    let missing = ports(host).into_iter().filter(|(_, at)| !at.iter().any(is_port_in_use));
     fail_on_any(
         missing.map(|(name, at)| format!("{name} is not listening on port {}", at[0].port())),
         "all components are listening",
     )
 }
 
-pub fn node(host: &Host) -> anyhow::Result<String> {
+pub fn check_node(host: &Host) -> anyhow::Result<String> {
     let node = host.api()?.get(&format!("/api/v1/nodes/{}", host.name()))?;
     fail_on_any((!has_condition(&node, "Ready")).then(|| format!("{} is not Ready", host.name())), "Ready")
 }
@@ -543,5 +549,5 @@ fn node_conditions(host: &Host) -> anyhow::Result<String> {
 }
 
 fn disk_latency(host: &Host) -> anyhow::Result<String> {
-    if host.has_store() { disk::latency(paths::STORE.as_ref()) } else { Ok(peers::NO_STORE.to_owned()) }
+    if host.has_store() { disk::check_latency(paths::STORE.as_ref()) } else { Ok(peers::NO_STORE_MESSAGE.to_owned()) }
 }

@@ -20,7 +20,7 @@ pub struct PodArgs {
     config: Option<PathBuf>,
 }
 
-pub fn pod(args: &PodArgs) -> anyhow::Result<()> {
+pub fn explain_pod(args: &PodArgs) -> anyhow::Result<()> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     let request = scheduler::explain::explain(&args.kubeconfig, args.config.as_deref(), &args.namespace, &args.name);
     let explained = runtime.block_on(request)?;
@@ -28,7 +28,7 @@ pub fn pod(args: &PodArgs) -> anyhow::Result<()> {
         Some(node) => format!("Pod {} is bound to node {node}. If it were scheduled now:", args.name),
         None => format!("Pod {} is not scheduled.", args.name),
     };
-    print!("{}", text(head, &explained.explanation));
+    print!("{}", format_explanation(head, &explained.explanation));
     Ok(())
 }
 
@@ -41,13 +41,13 @@ pub struct DecisionArgs {
     config: Option<PathBuf>,
 }
 
-pub fn decision(args: &DecisionArgs) -> anyhow::Result<()> {
+pub fn explain_decision(args: &DecisionArgs) -> anyhow::Result<()> {
     let (outcome, explanation) = scheduler::explain::replay(&args.file, args.config.as_deref())?;
-    print!("{}", text(format!("As recorded, {outcome}"), &explanation));
+    print!("{}", format_explanation(format!("As recorded, {outcome}"), &explanation));
     Ok(())
 }
 
-fn text(head: String, explanation: &Explanation) -> String {
+fn format_explanation(head: String, explanation: &Explanation) -> String {
     let mut lines = vec![head];
     let describe = |(plugin, why): &Reason| format!("{plugin}: {why}");
     lines.extend(explanation.anywhere.iter().map(|reason| format!("all nodes  {}", describe(reason))));
@@ -92,6 +92,6 @@ mod tests {
                         a     67    NodeResourcesFit 60, ImageLocality 7\n\
                         long  no    TaintToleration: node(s) had untolerated taint(s)\n\
                         b     -     nominatedNodeName: not looked at\n";
-        assert_eq!(text("web has no node.".into(), &explanation), expected);
+        assert_eq!(format_explanation("web has no node.".into(), &explanation), expected);
     }
 }

@@ -19,21 +19,21 @@ use crate::cluster_state::ClusterState;
 use crate::config::Host;
 use crate::daemons::{self, CERTS_UNIT};
 use crate::node_addresses;
-use crate::paths::{DOWNTIMES, STORE, SUPERSEDED};
+use crate::paths::{FENCED_MARKER, STORE, STORE_DOWNTIMES};
 use crate::store_recovery::fence::{self, Downtimes, OwnMember, Peers};
 use crate::store_recovery::{quorum, rebuild};
 
-const PERIOD: Duration = Duration::from_secs(2);
+const CHECK_PERIOD: Duration = Duration::from_secs(2);
 /// Nodes are listed, and an ongoing downtime is saved, only once in this number of periods.
-const SLOW_PERIODS: u8 = 5;
+const CHECKS_PER_NODE_LIST: u8 = 5;
 
-pub fn is_set() -> bool {
-    Path::new(SUPERSEDED).exists()
+pub fn is_fenced() -> bool {
+    Path::new(FENCED_MARKER).exists()
 }
 
 /// Returns the address at which the cluster was continued without this node.
-pub(crate) fn successor() -> Option<IpAddr> {
-    files::text(SUPERSEDED).ok()?.split_whitespace().find_map(|word| word.parse().ok())
+pub(crate) fn new_cluster_address() -> Option<IpAddr> {
+    files::text(FENCED_MARKER).ok()?.split_whitespace().find_map(|word| word.parse().ok())
 }
 
 /// Asks the other members now, which at boot is before any other unit starts, and then periodically.
@@ -42,28 +42,28 @@ pub fn watch(host: &Host) {
         return;
     }
     let (own, notifier) = (host.address().ip(), Arc::new(OnceLock::new()));
-    let (mut notices, found) = (NoticeWatcher::new(host), notifier.clone());
+    let (mut notices, found) = (RestoreNoticeWatcher::new(host), notifier.clone());
     // Record the downtime now, because it is derived from the store's log, which changes once the store starts.
     notices.record_downtime(true);
     let (host, mut peers) = (host.clone(), Peers::default());
     let mut poll = move || {
-        if let Err(error) = enforce(&host, &mut peers, notifier.get().copied()) {
+        if let Err(error) = stop_if_superseded(&host, &mut peers, notifier.get().copied()) {
             tracing::error!(error = format!("{error:#}"), "failed to stop this superseded node, will retry");
         }
     };
     poll();
     std::thread::spawn(move || {
         loop {
-            std::thread::sleep(PERIOD);
+            std::thread::sleep(CHECK_PERIOD);
             poll();
         }
     });
     std::thread::spawn(move || notices.wait().map(|sender| found.set(sender)));
-    std::thread::spawn(move || fence::send_notices(own, PERIOD));
+    std::thread::spawn(move || fence::send_restore_notices(own, CHECK_PERIOD));
 }
 
 /// Decides whether a restore notice means that this cluster was replaced, or only that a trial copy was restored.
-struct NoticeWatcher {
+struct RestoreNoticeWatcher {
     host: Host,
     member: OwnMember,
     downtimes: Downtimes,
@@ -71,9 +71,9 @@ struct NoticeWatcher {
     last_quorum: Timestamp,
 }
 
-impl NoticeWatcher {
+impl RestoreNoticeWatcher {
     fn new(host: &Host) -> Self {
-        let downtimes = Downtimes::parse(&files::text(DOWNTIMES).unwrap_or_default());
+        let downtimes = Downtimes::parse(&files::text(STORE_DOWNTIMES).unwrap_or_default());
         Self {
             host: host.clone(),
             member: OwnMember::default(),
@@ -88,12 +88,13 @@ impl NoticeWatcher {
         let has_quorum = self.member.has_quorum(self.host.address().ip());
         if has_quorum {
             self.last_quorum = Timestamp::now();
-        } else if let Some(written) = last_write() {
+        } else if let Some(written) = last_store_write() {
             self.downtimes.record(written.max(self.last_quorum)..Timestamp::now());
             self.is_saved = false;
         }
         if !self.is_saved && (has_quorum || saves_now) {
-            let saved = files::ensure(DOWNTIMES.as_ref(), &self.downtimes.to_string(), files::PUBLIC);
+            let saved =
+                files::write_if_changed(STORE_DOWNTIMES.as_ref(), &self.downtimes.to_string(), files::PUBLIC_MODE);
             let warn = |error: &anyhow::Error| {
                 tracing::warn!(error = format!("{error:#}"), "failed to save the store's downtime, will retry");
             };
@@ -103,27 +104,27 @@ impl NoticeWatcher {
 
     /// Waits for notice of a restore made while this member was down, or that workers moved to. Returns its sender.
     fn wait(&mut self) -> Option<IpAddr> {
-        (0..SLOW_PERIODS).cycle().find_map(|round| {
-            std::thread::sleep(PERIOD);
+        (0..CHECKS_PER_NODE_LIST).cycle().find_map(|round| {
+            std::thread::sleep(CHECK_PERIOD);
             self.record_downtime(round == 0);
             let known = ClusterState::cached().ok()?;
             let applies = |(time, sender): &(Timestamp, IpAddr)| {
-                self.downtimes.include(*time)
-                    || (round == 0 && has_workers(&self.host, &known, *sender).unwrap_or(false))
+                self.downtimes.was_down_at(*time)
+                    || (round == 0 && have_workers_moved(&self.host, &known, *sender).unwrap_or(false))
             };
-            self.member.notices(known.epoch.parse().ok()?).into_iter().find(applies).map(|(_, sender)| sender)
+            self.member.restore_notices(known.epoch.parse().ok()?).into_iter().find(applies).map(|(_, sender)| sender)
         })
     }
 }
 
 /// Returns when the store last wrote to its log. At boot, the host has been off since then.
-fn last_write() -> Option<Timestamp> {
+fn last_store_write() -> Option<Timestamp> {
     let log = std::fs::read_dir(Path::new(STORE).join("member/wal")).ok()?;
     log.flatten().filter_map(|file| file.metadata().ok()?.modified().ok()).max()?.try_into().ok()
 }
 
 /// Whether this cluster's workers have moved to a restored one at `sender`, as they do while this node is partitioned.
-fn has_workers(host: &Host, known: &ClusterState, sender: IpAddr) -> anyhow::Result<bool> {
+fn have_workers_moved(host: &Host, known: &ClusterState, sender: IpAddr) -> anyhow::Result<bool> {
     let (restored, nodes) = (host.api_at((sender, host.address().port()).into())?, "/api/v1/nodes?resourceVersion=0");
     if !ClusterState::fetch(&restored)?.is_restored_since(known) {
         return Ok(false);
@@ -147,18 +148,18 @@ fn most_workers_moved(here: &[Value], there: &[Value]) -> bool {
     moved.len() > stayed.len()
 }
 
-fn enforce(host: &Host, peers: &mut Peers, notifier: Option<IpAddr>) -> anyhow::Result<()> {
+fn stop_if_superseded(host: &Host, peers: &mut Peers, notifier: Option<IpAddr>) -> anyhow::Result<()> {
     let mut recorded = Ok(());
-    if !is_set() {
+    if !is_fenced() {
         // Former servers are not asked: a host that was removed must not be able to stop the cluster.
         let known = ClusterState::cached().unwrap_or_default();
         let servers = known.servers.values().map(|server| server.ip());
-        let ask = || peers.successor(host.address().ip(), known.epoch.parse().ok()?, servers);
+        let ask = || peers.find_replacement_store(host.address().ip(), known.epoch.parse().ok()?, servers);
         let Some(successor) = notifier.or_else(ask) else { return Ok(()) };
         let reason = format!("the cluster was restored or recovered at {successor} without this node");
-        recorded = files::write(SUPERSEDED.as_ref(), &format!("{reason}\n"), files::PUBLIC);
+        recorded = files::write(FENCED_MARKER.as_ref(), &format!("{reason}\n"), files::PUBLIC_MODE);
     }
-    tracing::error!(file = SUPERSEDED, "the cluster was recovered without this node; stopping all units");
+    tracing::error!(file = FENCED_MARKER, "the cluster was recovered without this node; stopping all units");
     let mut units = daemons::names(host);
     units.retain(|unit| *unit != CERTS_UNIT);
     // If the disk is full, this unit has to stay and repeat the stop.
@@ -172,7 +173,7 @@ fn other_servers(host: &Host, old: &ClusterState) -> Vec<IpAddr> {
 
 /// Whether the cluster of a backup still runs, so that a restore on this host only makes a copy of it.
 /// Fails if this host is one of its members, since its nodes and load balancer would then use both.
-fn is_copy(host: &Host, others: &[IpAddr]) -> anyhow::Result<bool> {
+fn is_trial_restore(host: &Host, others: &[IpAddr]) -> anyhow::Result<bool> {
     let Some(members) = quorum::live_members(others) else { return Ok(false) };
     ensure!(
         !members.contains(&host.address().ip()),
@@ -186,10 +187,10 @@ fn is_copy(host: &Host, others: &[IpAddr]) -> anyhow::Result<bool> {
 /// `saved`, lacks the nodes that joined later.
 pub(crate) fn before_restore(host: &Host, saved: &Host, old: &ClusterState) -> anyhow::Result<()> {
     let own = host.address().ip();
-    let mut others = quorum::callers(own);
+    let mut others = quorum::connecting_hosts(own);
     others.extend(other_servers(host, old));
     others.remove(&own);
-    if is_copy(host, &Vec::from_iter(others))? { check_copy_address(host, saved) } else { Ok(()) }
+    if is_trial_restore(host, &Vec::from_iter(others))? { check_copy_address(host, saved) } else { Ok(()) }
 }
 
 /// Fails if a copy on `host` would take the virtual IP or the endpoint of the running cluster of `saved`.
@@ -206,27 +207,27 @@ fn check_copy_address(host: &Host, saved: &Host) -> anyhow::Result<()> {
 }
 
 /// Whether the cluster of a backup has a quorum without this host.
-pub(crate) fn is_running(host: &Host, old: &ClusterState) -> bool {
+pub(crate) fn is_old_cluster_running(host: &Host, old: &ClusterState) -> bool {
     quorum::live_members(&other_servers(host, old)).is_some()
 }
 
 /// Fences the other control-plane nodes of the backup that this host has just restored, unless they have a quorum.
-pub(crate) fn after_restore(host: &Host, old: &ClusterState) -> anyhow::Result<()> {
+pub(crate) fn fence_old_members(host: &Host, old: &ClusterState) -> anyhow::Result<()> {
     let others = other_servers(host, old);
-    if is_copy(host, &others)? {
+    if is_trial_restore(host, &others)? {
         eprintln!(
             "warning: the backed-up cluster is still running and was not fenced. This host has a separate copy of it, \
              with the same keys."
         );
-        return fence::clear(host.address().ip());
+        return fence::clear_fencing_keys(host.address().ip());
     }
     fence::record_restore(host.address().ip(), &old.epoch, &others, Timestamp::now())
 }
 
 /// The `Recovery` check of `kubeadm doctor`.
 pub fn check(_: &Host) -> anyhow::Result<String> {
-    if let Some(reason) = files::read(SUPERSEDED.as_ref())? {
-        bail!("{}, so {SUPERSEDED} keeps its units stopped", reason.trim());
+    if let Some(reason) = files::read(FENCED_MARKER.as_ref())? {
+        bail!("{}, so {FENCED_MARKER} keeps its units stopped", reason.trim());
     }
     ensure!(!rebuild::is_unfinished(STORE.as_ref()), "`kubeadm recover quorum` was interrupted");
     Ok("no unfinished recovery".to_owned())

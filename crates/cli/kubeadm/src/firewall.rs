@@ -7,16 +7,16 @@ mod rules;
 mod ufw;
 
 pub use self::chains::{dropping_chains, remove_kubelet_chains};
-pub use self::open::{blocking, close, open, parse_network, update, warn_if_blocking};
+pub use self::open::{blocking_firewalls, close, open, parse_network, update, warn_if_blocking};
 use self::rules::Port::{self, Tcp, Udp};
-use self::rules::Traffic;
+use self::rules::RequiredTraffic;
 use crate::config::Host;
 
 pub fn kubelet_port(host: &Host) -> u16 {
     host.kubelet["port"].as_u64().and_then(|port| port.try_into().ok()).unwrap_or(10250)
 }
 
-pub fn traffic(host: &Host) -> Traffic {
+pub fn required_traffic(host: &Host) -> RequiredTraffic {
     let (cluster, is_control_plane, is_monitored) =
         (&host.cluster, host.is_control_plane, host.cluster.has_monitoring());
     let kubelet = kubelet_port(host);
@@ -36,7 +36,7 @@ pub fn traffic(host: &Host) -> Traffic {
         (is_monitored && is_control_plane, &[Tcp(2381), Tcp(9153), Tcp(10257), Tcp(10259)]),
     ]);
     let (addresses, pods) = (host.addresses().collect(), cluster.networking.pod_subnet.all().to_vec());
-    Traffic { addresses, pods, from_nodes, from_nodes_and_pods }
+    RequiredTraffic { addresses, pods, from_nodes, from_nodes_and_pods }
 }
 
 #[cfg(test)]
@@ -46,7 +46,7 @@ mod tests {
 
     #[test]
     fn workers_open_two_ports_and_the_store_is_only_for_nodes() {
-        let (worker, control_plane) = (traffic(&host(false)), traffic(&host(true)));
+        let (worker, control_plane) = (required_traffic(&host(false)), required_traffic(&host(true)));
         assert_eq!([worker.from_nodes, worker.from_nodes_and_pods], [[Udp(4789)], [Tcp(10250)]]);
         assert_eq!(control_plane.from_nodes_and_pods, [Tcp(10250), Tcp(6443), Tcp(53), Udp(53)]);
         assert_eq!(control_plane.from_nodes, [Udp(4789), Tcp(2379), Tcp(2380), Tcp(10247), Tcp(4443)]);

@@ -7,9 +7,9 @@ use crate::config::Host;
 use crate::daemons::{CERTS_UNIT, Daemon, LOAD_BALANCER, VIRTUAL_IP};
 
 const SECURE: &[&str] = &["bind-address", "secure-port"];
-const METRICS: &[&str] = &["metrics-bind-address"];
+const METRICS_ADDRESS_FLAGS: &[&str] = &["metrics-bind-address"];
 
-pub struct Health {
+pub struct HealthEndpoint {
     scheme: &'static str,
     pub default_address: SocketAddr,
     pub path: &'static str,
@@ -18,14 +18,14 @@ pub struct Health {
     fields: Vec<String>,
 }
 
-impl Health {
+impl HealthEndpoint {
     pub fn of(daemon: &Daemon, host: &Host) -> Option<Self> {
         let own = daemon.port(host);
         let (scheme, port, path, flags, fields): (_, _, _, &[_], &[_]) = match daemon.name {
             "kube-controller-manager" | "kube-scheduler" | "kube-metrics" => ("https", own, "/readyz", SECURE, &[]),
             CERTS_UNIT | VIRTUAL_IP => ("http", own, "/readyz", &[], &[]),
-            "kube-podnet" | LOAD_BALANCER => ("http", own, "/readyz", METRICS, &[]),
-            "kube-dns" => ("http", 9153, "/readyz", METRICS, &[]),
+            "kube-podnet" | LOAD_BALANCER => ("http", own, "/readyz", METRICS_ADDRESS_FLAGS, &[]),
+            "kube-dns" => ("http", 9153, "/readyz", METRICS_ADDRESS_FLAGS, &[]),
             "kube-proxy" => ("http", own, "/livez", &["healthz-bind-address"], &[&host.proxy["healthzBindAddress"]]),
             "kubelet" => (
                 "http",
@@ -90,7 +90,7 @@ mod tests {
         ] {
             let daemon = crate::daemons::of(&host).find(|daemon| daemon.name == name).expect("a daemon");
             let args = Vec::from_iter(args.split(' ').map(str::to_owned));
-            let found = Health::of(daemon, &host).expect("it tells").address(&args);
+            let found = HealthEndpoint::of(daemon, &host).expect("it tells").address(&args);
             assert_eq!(found.map(|at| at.to_string()).as_deref(), expected, "{name} {args:?}");
         }
     }

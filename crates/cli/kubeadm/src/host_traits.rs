@@ -3,7 +3,7 @@
 use std::net::SocketAddr;
 
 use host_setup::rest::Api;
-use version_move::Settings;
+use version_move::DaemonSettings;
 
 use crate::cluster_state::ClusterState;
 use crate::config::{Host, Servers};
@@ -28,8 +28,8 @@ impl version_move::Host for Host {
         Ok(ClusterState::fetch(api)?.servers)
     }
 
-    fn settings(&self) -> Settings {
-        daemons::settings(self)
+    fn settings(&self) -> DaemonSettings {
+        daemons::version_sensitive_settings(self)
     }
 
     fn restart(&self, daemons: &[&'static str]) -> anyhow::Result<()> {
@@ -39,6 +39,6 @@ impl version_move::Host for Host {
 
 impl fleet::Host for Host {
     fn check_store(&self) -> anyhow::Result<()> {
-        if self.has_store() { doctor::store(self).map(drop) } else { Ok(()) }
+        if self.has_store() { doctor::check_store(self).map(drop) } else { Ok(()) }
     }
 }

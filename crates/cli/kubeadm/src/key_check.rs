@@ -13,7 +13,7 @@ use crate::paths;
 
 /// Lists the damaged keys that kubeadm cannot regenerate.
 pub fn damaged_keys(host: &Host) -> Vec<String> {
-    let others = [service_account_keys(), encryption(host)]
+    let others = [check_service_account_keys(), check_encryption_config(host)]
         .into_iter()
         .filter_map(Result::err)
         .map(|error| format!("{error:#}"));
@@ -31,7 +31,7 @@ pub fn key_mismatch(name: &str) -> Option<String> {
 
 /// Checks that the encryption configuration is valid and loaded. An API server that rejected it keeps using keys that
 /// may exist only in its memory.
-fn encryption(host: &Host) -> anyhow::Result<()> {
+fn check_encryption_config(host: &Host) -> anyhow::Result<()> {
     const LOADED_CONFIG_METRIC: &str = "apiserver_encryption_config_controller_last_config_info{";
     let path = host.api_flag("encryption-provider-config").unwrap_or(paths::ENCRYPTION);
     let text = files::text(path)?;
@@ -59,7 +59,7 @@ fn encryption(host: &Host) -> anyhow::Result<()> {
 }
 
 /// Checks the ServiceAccount key pair. `sa.pub` may hold further keys, whose tokens are still accepted.
-fn service_account_keys() -> anyhow::Result<()> {
+fn check_service_account_keys() -> anyhow::Result<()> {
     let public = |name: &'static str| {
         let text = files::read(&Path::new(paths::PKI).join(name))?.with_context(|| format!("{name} is missing"))?;
         pki::key::public(text.as_bytes()).context(name)

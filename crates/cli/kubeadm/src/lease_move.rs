@@ -17,13 +17,13 @@ use anyhow::{Context as _, bail, ensure};
 use apiserver_storage::store::lease_location::Marker;
 use host_setup::lease_override;
 
-use self::plan::{Action, CANCELLED};
+use self::plan::{Action, CANCELLED_PREFIX};
 use self::store::{Claim, LeaseStore};
 use crate::config::{External, Host};
 use crate::lease_store;
 
-const UPGRADE: &str = "upgrade or stop all older and upstream API servers";
-const INTERRUPTED: &str = "Leases may be unavailable until you run this command again, or its opposite";
+const UPGRADE_ADVICE: &str = "upgrade or stop all older and upstream API servers";
+const INTERRUPTED_WARNING: &str = "Leases may be unavailable until you run this command again, or its opposite";
 
 /// The arguments of `kubeadm move-leases`.
 #[derive(Debug, clap::Parser)]
@@ -66,12 +66,12 @@ pub struct MoveLeases {
 impl MoveLeases {
     /// Begins or resumes the move, or cancels an interrupted opposite one. It may be interrupted at any point.
     pub async fn run(&self) -> anyhow::Result<()> {
-        let (mut source, mut target) = Box::pin(self.open()).await?;
-        let action = plan::next(&source.state, &target.state).map_err(anyhow::Error::msg)?;
+        let (mut source, mut target) = Box::pin(self.open_stores()).await?;
+        let action = plan::next_action(&source.state, &target.state).map_err(anyhow::Error::msg)?;
         if action == Action::Begin
             && let Some(reason) = old_servers::find(&source, &target).await?
         {
-            bail!("{reason}: {UPGRADE}");
+            bail!("{reason}: {UPGRADE_ADVICE}");
         }
         if action == Action::Begin && !self.allow_lower_revision {
             let writes = u64::try_from(source.revision().await? - target.revision().await?).unwrap_or(0);
@@ -89,7 +89,7 @@ impl MoveLeases {
         }
         match action {
             Action::Begin | Action::Resume => Box::pin(self.transfer(&mut source, &mut target, action)).await?,
-            Action::Cancel(id) => cancel(&mut target, &mut source, id).await.context(INTERRUPTED)?,
+            Action::Cancel(id) => cancel(&mut target, &mut source, id).await.context(INTERRUPTED_WARNING)?,
             Action::CleanUp => {}
         }
         // If the source is reserved for another move, its Leases may be that move's copies, and must stay.
@@ -107,10 +107,10 @@ impl MoveLeases {
     }
 
     /// Returns the source and the target.
-    async fn open(&self) -> anyhow::Result<(LeaseStore, LeaseStore)> {
+    async fn open_stores(&self) -> anyhow::Result<(LeaseStore, LeaseStore)> {
         let (main, prefix) = if self.etcd_servers.is_empty() {
             let host = Host::control_plane().context("--etcd-servers is required outside a control-plane node")?;
-            (lease_store::main(&host), lease_store::prefix(&host))
+            (lease_store::main(&host), lease_store::key_prefix(&host))
         } else {
             let [ca_file, cert_file, key_file] = [&self.etcd_cafile, &self.etcd_certfile, &self.etcd_keyfile]
                 .map(|file| file.clone().unwrap_or_default());
@@ -126,7 +126,7 @@ impl MoveLeases {
 
     async fn transfer(&self, source: &mut LeaseStore, target: &mut LeaseStore, action: Action) -> anyhow::Result<()> {
         // Raise the target's revision most of the way now, while the Leases are still served.
-        self.raise(source, target).await?;
+        self.raise_target_revision(source, target).await?;
         // An earlier run may still freeze the source, so its ID is reused. Rewriting the claim fails its later writes.
         let id = target.state.open_claim().map_or_else(|| format!("{:032x}", rand::random::<u128>()), str::to_owned);
         target.write(None, Claim::Set(id.clone()), Vec::new()).await?;
@@ -139,29 +139,29 @@ impl MoveLeases {
                 self.quiet_period
             );
             let quiet = tokio::time::sleep(self.quiet_period);
-            self.raise(source, target).await?;
+            self.raise_target_revision(source, target).await?;
             println!("[move-leases] copied {} Leases", target.copy_from(source).await?);
             quiet.await;
-            match source.written_since_marker().await? {
+            match source.lease_written_after_freeze().await? {
                 Some(key) => Ok(Some(format!("{key} was written during it"))),
                 None => old_servers::find(source, target).await,
             }
         };
-        if let Some(reason) = freeze_and_copy.await.context(INTERRUPTED)? {
-            cancel(source, target, id).await.context(INTERRUPTED)?;
-            bail!("the move was cancelled because {reason}: {UPGRADE}");
+        if let Some(reason) = freeze_and_copy.await.context(INTERRUPTED_WARNING)? {
+            cancel(source, target, id).await.context(INTERRUPTED_WARNING)?;
+            bail!("the move was cancelled because {reason}: {UPGRADE_ADVICE}");
         }
-        target.write(Some(Marker::Active(id)), Claim::Remove, Vec::new()).await.context(INTERRUPTED)
+        target.write(Some(Marker::Active(id)), Claim::Remove, Vec::new()).await.context(INTERRUPTED_WARNING)
     }
 
-    async fn raise(&self, source: &LeaseStore, target: &mut LeaseStore) -> anyhow::Result<()> {
+    async fn raise_target_revision(&self, source: &LeaseStore, target: &mut LeaseStore) -> anyhow::Result<()> {
         if self.allow_lower_revision { Ok(()) } else { target.raise_revision(source.revision().await?).await }
     }
 }
 
 /// Ends an unfinished move. Its claim is revoked first, so that no other run can still complete it.
 async fn cancel(frozen: &mut LeaseStore, claimed: &mut LeaseStore, id: String) -> anyhow::Result<()> {
-    let (claim, copies) = (Claim::Set(format!("{CANCELLED}{id}")), claimed.delete_leases());
+    let (claim, copies) = (Claim::Set(format!("{CANCELLED_PREFIX}{id}")), claimed.delete_leases());
     claimed.write(Some(Marker::Moved(id.clone())), claim, vec![copies]).await?;
     frozen.write(Some(Marker::Active(id)), Claim::Keep, Vec::new()).await
 }

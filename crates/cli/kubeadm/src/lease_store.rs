@@ -6,16 +6,16 @@ use host_setup::lease_override;
 
 use crate::config::{External, Host};
 use crate::daemons;
-use crate::members::Members;
+use crate::members::StoreMembership;
 
 /// Returns the API server's key prefix, such as `/registry`.
-pub fn prefix(host: &Host) -> String {
+pub fn key_prefix(host: &Host) -> String {
     format!("/{}", host.api_flag("etcd-prefix").unwrap_or("registry").trim_matches('/'))
 }
 
 /// Returns the main store as the API server reaches it.
 pub fn main(host: &Host) -> External {
-    let store = daemons::api_store(host);
+    let store = daemons::store_connection(host);
     let flag = |name, default: String| host.api_flag(name).map_or(default, str::to_owned);
     External {
         endpoints: flag("etcd-servers", store.endpoints.join(",")).split(',').map(str::to_owned).collect(),
@@ -26,34 +26,34 @@ pub fn main(host: &Host) -> External {
 }
 
 /// Returns the Lease store, if there is one. Other entries are skipped: earlier releases did not validate them.
-pub fn separate(host: &Host) -> anyhow::Result<Option<External>> {
+pub fn separate_store(host: &Host) -> anyhow::Result<Option<External>> {
     let flags = host.cluster.api_server.extra_args.iter().filter(|arg| arg.name == "etcd-servers-overrides");
     let main = main(host);
-    let urls = lease_override::urls(flags.map(|arg| arg.value.as_str()).collect(), &main.endpoints)?;
+    let urls = lease_override::lease_store_urls(flags.map(|arg| arg.value.as_str()).collect(), &main.endpoints)?;
     Ok(urls.map(|endpoints| External { endpoints, ..main }))
 }
 
-pub fn marker(host: &Host, store: &External) -> anyhow::Result<Option<Marker>> {
-    let value = Members::of_external(store)?.value(&lease_location::key(&prefix(host)))?;
+pub fn read_location_marker(host: &Host, store: &External) -> anyhow::Result<Option<Marker>> {
+    let value = StoreMembership::of_external(store)?.value(&lease_location::key(&key_prefix(host)))?;
     Ok(value.and_then(|value| Marker::parse(&value)))
 }
 
 /// The `LeaseStore` check of `kubeadm doctor`.
 pub fn check(host: &Host) -> anyhow::Result<String> {
-    let Some(store) = (if host.is_control_plane { separate(host)? } else { None }) else {
+    let Some(store) = (if host.is_control_plane { separate_store(host)? } else { None }) else {
         return Ok("skipped: this node uses no separate Lease store".to_owned());
     };
     let urls = store.endpoints.join(",");
-    ensure!(matches!(marker(host, &store)?, Some(Marker::Active(_))), "{urls} does not hold the Leases");
+    ensure!(matches!(read_location_marker(host, &store)?, Some(Marker::Active(_))), "{urls} does not hold the Leases");
     Ok(format!("{urls} holds the Leases"))
 }
 
 /// Refuses to return to `old` if its API server would miss the Leases. Earlier releases would elect second leaders.
 /// An unreachable store does not prevent the rollback, which may be meant to repair it.
 pub fn check_rollback(old: &Host) -> anyhow::Result<()> {
-    if old.is_control_plane && separate(old)?.is_none() {
+    if old.is_control_plane && separate_store(old)?.is_none() {
         ensure!(
-            !matches!(marker(old, &main(old)), Ok(Some(Marker::Moved(_)))),
+            !matches!(read_location_marker(old, &main(old)), Ok(Some(Marker::Moved(_)))),
             "the previous release expects the Leases in the main store: run `kubeadm move-leases --from URLS` first"
         );
     }
@@ -63,16 +63,17 @@ pub fn check_rollback(old: &Host) -> anyhow::Result<()> {
 /// Refuses a changed Lease override with which the API server would not start. During a move, the automatic rollback
 /// could not start it either.
 pub fn check_change(now: &Host, new: &Host) -> anyhow::Result<()> {
-    let urls = |host| separate(host).ok().flatten().map(|store| store.endpoints);
+    let urls = |host| separate_store(host).ok().flatten().map(|store| store.endpoints);
     if !new.is_control_plane || urls(now) == urls(new) {
         return Ok(());
     }
     let read = |store: &External| {
-        marker(new, store).with_context(|| format!("cannot read the store at {}", store.endpoints.join(",")))
+        read_location_marker(new, store)
+            .with_context(|| format!("cannot read the store at {}", store.endpoints.join(",")))
     };
-    let in_separate = separate(new)?.as_ref().map(read).transpose()?;
+    let in_separate = separate_store(new)?.as_ref().map(read).transpose()?;
     ensure!(
-        finds_leases(read(&main(new))?, in_separate),
+        are_markers_consistent(read(&main(new))?, in_separate),
         "the Leases are not in the store that the new configuration expects: correct etcd-servers-overrides, or run \
          `kubeadm move-leases` first"
     );
@@ -80,7 +81,7 @@ pub fn check_change(now: &Host, new: &Host) -> anyhow::Result<()> {
 }
 
 /// Returns whether an API server accepts these markers. `in_separate` is `None` without a Lease override.
-fn finds_leases(in_main: Option<Marker>, in_separate: Option<Option<Marker>>) -> bool {
+fn are_markers_consistent(in_main: Option<Marker>, in_separate: Option<Option<Marker>>) -> bool {
     match in_main {
         Some(Marker::Moved(id)) => in_separate == Some(Some(Marker::Active(id))),
         _ => in_separate.is_none(),
@@ -105,7 +106,11 @@ mod tests {
             ("", Some(""), false),
             ("active a", Some("moved a"), false),
         ] {
-            assert_eq!(finds_leases(parse(in_main), in_separate.map(parse)), expected, "{in_main} {in_separate:?}");
+            assert_eq!(
+                are_markers_consistent(parse(in_main), in_separate.map(parse)),
+                expected,
+                "{in_main} {in_separate:?}"
+            );
         }
     }
 
@@ -114,7 +119,9 @@ mod tests {
         let mut host = crate::config::tests::host(true);
         let mut add = |name: &str, value: &str| {
             host.cluster.api_server.extra_args.push(Arg { name: name.into(), value: value.into() });
-            separate(&host).expect("valid").map(|store| format!("{} {}", store.endpoints.join(" "), store.ca_file))
+            separate_store(&host)
+                .expect("valid")
+                .map(|store| format!("{} {}", store.endpoints.join(" "), store.ca_file))
         };
         assert_eq!(add("etcd-cafile", "/ca.crt"), None);
         assert_eq!(add("etcd-servers-overrides", "/events#not-a-url"), None);

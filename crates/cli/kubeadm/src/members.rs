@@ -41,13 +41,13 @@ pub fn address(member: &Member) -> Option<IpAddr> {
 }
 
 /// A connection to the store that a control-plane node uses.
-pub struct Members(Client);
+pub struct StoreMembership(Client);
 
-fn is_at(member: &Member, host: &Host) -> bool {
+fn is_on_host(member: &Member, host: &Host) -> bool {
     member.peer_urls().contains(&peer_url(host))
 }
 
-impl Members {
+impl StoreMembership {
     /// Connects to the store that this control-plane node's API server uses.
     pub fn of(host: &Host) -> anyhow::Result<Self> {
         match &host.cluster.etcd.external {
@@ -61,7 +61,7 @@ impl Members {
     }
 
     /// Makes a read that needs a quorum.
-    pub fn check(&mut self) -> anyhow::Result<()> {
+    pub fn require_quorum(&mut self) -> anyhow::Result<()> {
         store_client::check_quorum(&mut self.0)
     }
 
@@ -85,7 +85,7 @@ impl Members {
     /// its data is replaced.
     pub fn add(&mut self, host: &Host) -> anyhow::Result<String> {
         let (url, name) = (peer_url(host), host.name());
-        let is_here = |member: &Member| is_at(member, host);
+        let is_here = |member: &Member| is_on_host(member, host);
         let mut all = self.list()?;
         let is_elsewhere = all.iter().any(|member| member.name() == name && !is_here(member));
         ensure!(
@@ -109,12 +109,12 @@ impl Members {
 
     /// Gives the member with this host's name the host's peer URL.
     pub fn update_peer_url(&mut self, host: &Host) -> anyhow::Result<()> {
-        let moved = self.list()?.into_iter().find(|member| member.name() == host.name() && !is_at(member, host));
+        let moved = self.list()?.into_iter().find(|member| member.name() == host.name() && !is_on_host(member, host));
         moved.map_or(Ok(()), |member| blocking(self.0.member_update(member.id(), [peer_url(host)])).map(drop))
     }
 
     pub fn promote(&mut self, host: &Host) -> anyhow::Result<()> {
-        let own = self.list()?.into_iter().find(|member| is_at(member, host));
+        let own = self.list()?.into_iter().find(|member| is_on_host(member, host));
         match own.context("this host is not a store member: run `kubeadm reset` and join again")? {
             learner if learner.is_learner() => blocking(self.0.member_promote(learner.id())).map(drop),
             _ => Ok(()),
@@ -129,7 +129,7 @@ impl Members {
 
     /// Removes the member at this host's address, if any. Its name may belong to another host by now.
     pub fn leave(&mut self, host: &Host) -> anyhow::Result<()> {
-        self.remove_all(|member| is_at(member, host)).map(drop)
+        self.remove_all(|member| is_on_host(member, host)).map(drop)
     }
 
     fn remove_all(&mut self, is_selected: impl Fn(&Member) -> bool) -> anyhow::Result<bool> {
@@ -145,14 +145,14 @@ impl Members {
 }
 
 /// Connects to the store at any control-plane node except the named one.
-pub fn others(name: &str) -> anyhow::Result<Members> {
+pub fn others(name: &str) -> anyhow::Result<StoreMembership> {
     let servers = ClusterState::cached()?.servers.into_iter().filter(|(other, _)| other != name);
-    store_client::first_with_quorum(servers.map(|(_, at)| at.ip()), |ip| connect(*ip)).map(Members)
+    store_client::first_with_quorum(servers.map(|(_, at)| at.ip()), |ip| connect(*ip)).map(StoreMembership)
 }
 
 /// Whether the other members have a quorum, and this host is not one of them.
 pub fn has_left(host: &Host) -> bool {
-    others(host.name()).and_then(|mut store| store.list()).is_ok_and(|all| all.iter().all(|one| !is_at(one, host)))
+    others(host.name()).and_then(|mut store| store.list()).is_ok_and(|all| all.iter().all(|one| !is_on_host(one, host)))
 }
 
 /// Writes the `--initial-cluster` flags of this host's store.
@@ -165,5 +165,5 @@ pub fn write_initial_cluster(members: &str, state: &str) -> anyhow::Result<()> {
 /// empty store with the cluster's certificates would tell kubelets that there are no pods.
 pub fn forbid_bootstrap() -> anyhow::Result<()> {
     let text = files::text(paths::STORE_MEMBERS)?.replace("state=new", "state=existing");
-    files::ensure(paths::STORE_MEMBERS.as_ref(), &text, PRIVATE).map(drop)
+    files::write_if_changed(paths::STORE_MEMBERS.as_ref(), &text, PRIVATE).map(drop)
 }

@@ -3,7 +3,7 @@
 use std::net::IpAddr;
 
 use anyhow::Context as _;
-use host_setup::certs::canonical;
+use host_setup::certs::canonical_san;
 pub use host_setup::daemon_flags::PREFERRED_ADDRESS_TYPES as PREFERRED_TYPES;
 use host_setup::rest::each;
 use ipnet::IpNet;
@@ -18,11 +18,11 @@ pub fn preferred(node: &Value, types: &str) -> Option<IpAddr> {
 }
 
 /// Whether the Node has this IP address or DNS name, in its status or as its kubelet's `--node-ip`.
-pub fn includes(node: &Value, name: &str) -> bool {
+pub fn node_has_address(node: &Value, name: &str) -> bool {
     let provided = node["metadata"]["annotations"]["alpha.kubernetes.io/provided-node-ip"].as_str();
     let listed = each(&node["status"]["addresses"]).filter_map(|one| one["address"].as_str());
-    let name = canonical(name);
-    listed.chain(provided.into_iter().flat_map(|ips| ips.split(','))).any(|own| canonical(own) == name)
+    let name = canonical_san(name);
+    listed.chain(provided.into_iter().flat_map(|ips| ips.split(','))).any(|own| canonical_san(own) == name)
 }
 
 /// Returns the IP address in an entry of `getifaddrs`.
@@ -32,7 +32,7 @@ pub fn ip_of(address: SockaddrStorage) -> Option<IpAddr> {
 }
 
 /// Lists this host's addresses with their prefix lengths, each after the name of its interface.
-pub fn of_interfaces() -> anyhow::Result<Vec<(String, IpNet)>> {
+pub fn interface_addresses() -> anyhow::Result<Vec<(String, IpNet)>> {
     let all = nix::ifaddrs::getifaddrs().context("failed to list the host's addresses")?;
     let network = |address, mask| IpNet::with_netmask(ip_of(address)?, ip_of(mask)?).ok();
     Ok(all.filter_map(|entry| Some((entry.interface_name, network(entry.address?, entry.netmask?)?))).collect())

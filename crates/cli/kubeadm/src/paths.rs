@@ -11,12 +11,12 @@ pub const CONTROLLER_MANAGER: &str = "/var/lib/kube-controller-manager";
 /// The store's `--initial-cluster` flags, which have no effect once it has data.
 pub const STORE_MEMBERS: &str = "/etc/kubernetes/kube-store.env";
 /// The digest of the backup whose restore is unfinished.
-pub const RESTORING: &str = "/etc/kubernetes/restoring";
+pub const RESTORE_MARKER: &str = "/etc/kubernetes/restoring";
 /// Exists on a control-plane node whose cluster was recovered without it. The units have a condition on it.
-pub const SUPERSEDED: &str = "/etc/kubernetes/superseded";
+pub const FENCED_MARKER: &str = "/etc/kubernetes/superseded";
 /// When this node's store member was stopped or had no quorum.
-pub const DOWNTIMES: &str = "/etc/kubernetes/store-downtimes";
-pub const DECISIONS: &str = "/var/lib/kube-scheduler";
+pub const STORE_DOWNTIMES: &str = "/etc/kubernetes/store-downtimes";
+pub const SCHEDULER_DECISIONS: &str = "/var/lib/kube-scheduler";
 pub const STORE: &str = "/var/lib/kube-store";
 pub const KUBELET: &str = "/var/lib/kubelet";
 pub const SNAPSHOTS: &str = "/var/lib/kubeadm/snapshots";
@@ -28,14 +28,14 @@ pub const IMAGES: &str = "/var/lib/kubeadm/images";
 pub const GATEWAY_API: &str = "/var/lib/kubeadm/gateway-api";
 pub const RELEASES: &str = "/opt/coxswain";
 /// The upstream name servers of systemd-resolved, whose loopback address is unreachable from a pod.
-pub const RESOLVED: &str = "/run/systemd/resolve/resolv.conf";
+pub const SYSTEMD_RESOLV_CONF: &str = "/run/systemd/resolve/resolv.conf";
 /// Which of the node's addresses the user specified. The `reset` of every release removes it with the releases.
 pub const ADDRESSES: &str = "/opt/coxswain/addresses.json";
 /// Links to releases.
 pub const CURRENT: &str = "/opt/coxswain/current";
 pub const PREVIOUS: &str = "/opt/coxswain/previous";
 /// The link to the release that an unfinished upgrade or rollback started from.
-pub const ORIGIN: &str = "/opt/coxswain/left";
+pub const UPGRADE_ORIGIN_LINK: &str = "/opt/coxswain/left";
 
 pub fn etc(file: &str) -> PathBuf {
     Path::new(ETC).join(file)

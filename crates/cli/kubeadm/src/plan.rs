@@ -19,7 +19,7 @@ use crate::token::ValidatedToken;
 #[derive(Default)]
 pub struct Plan(Vec<(&'static str, Vec<Step>)>);
 
-fn is_within(phase: &str, named: &str) -> bool {
+fn is_phase_within(phase: &str, named: &str) -> bool {
     phase.strip_prefix(named).is_some_and(|rest| rest.is_empty() || rest.starts_with('/'))
 }
 
@@ -35,11 +35,11 @@ impl Plan {
         self
     }
 
-    fn check_known(&self, named: &str) -> anyhow::Result<()> {
+    fn check_phase_exists(&self, named: &str) -> anyhow::Result<()> {
         let mut known: Vec<&str> = self.0.iter().map(|(phase, _)| *phase).collect();
         known.dedup();
         anyhow::ensure!(
-            known.iter().any(|phase| is_within(phase, named)),
+            known.iter().any(|phase| is_phase_within(phase, named)),
             "unknown phase {named}; valid phases are {}",
             known.join(", ")
         );
@@ -47,18 +47,18 @@ impl Plan {
     }
 
     pub fn without(mut self, phases: &[String]) -> anyhow::Result<Self> {
-        phases.iter().filter(|named| !named.is_empty()).try_for_each(|named| self.check_known(named))?;
-        self.0.retain(|(phase, _)| !phases.iter().any(|skipped| is_within(phase, skipped)));
+        phases.iter().filter(|named| !named.is_empty()).try_for_each(|named| self.check_phase_exists(named))?;
+        self.0.retain(|(phase, _)| !phases.iter().any(|skipped| is_phase_within(phase, skipped)));
         Ok(self)
     }
 
     /// Keeps only the named phase. Its subphases are left out if it has steps of its own, unless it is named as
     /// `NAME/all`. If it starts a unit, the `install` phase is kept too.
-    pub fn only(mut self, named: &str) -> anyhow::Result<Self> {
+    pub fn only_phase(mut self, named: &str) -> anyhow::Result<Self> {
         let is_exact = self.0.iter().any(|(phase, _)| *phase == named);
         let named = named.trim_end_matches("/all");
-        self.check_known(named)?;
-        let is_selected = |phase: &str| if is_exact { phase == named } else { is_within(phase, named) };
+        self.check_phase_exists(named)?;
+        let is_selected = |phase: &str| if is_exact { phase == named } else { is_phase_within(phase, named) };
         let mut steps = self.0.iter().filter(|(phase, _)| is_selected(phase)).flat_map(|(_, steps)| steps);
         let starts = steps.any(|step| matches!(step, Step::Start(_)));
         self.0.retain(|(phase, _)| is_selected(phase) || (starts && *phase == "install"));
@@ -74,10 +74,10 @@ impl Plan {
     }
 
     pub fn run(&self, host: &Host, dry_run: bool) -> anyhow::Result<()> {
-        self.run_within(&Timeouts::default(), host, dry_run)
+        self.run_with_timeouts(&Timeouts::default(), host, dry_run)
     }
 
-    pub fn run_within(&self, timeouts: &Timeouts, host: &Host, dry_run: bool) -> anyhow::Result<()> {
+    pub fn run_with_timeouts(&self, timeouts: &Timeouts, host: &Host, dry_run: bool) -> anyhow::Result<()> {
         for (phase, step) in self.0.iter().flat_map(|(phase, steps)| steps.iter().map(move |step| (phase, step))) {
             println!("[{}] {}{step}", phase.split('/').next().unwrap_or(phase), if dry_run { "would " } else { "" });
             if !dry_run {
@@ -88,7 +88,7 @@ impl Plan {
     }
 
     /// Adds the steps only if this host runs a member of the store.
-    fn store(self, phase: &'static str, host: &Host, steps: impl IntoIterator<Item = Step>) -> Self {
+    fn add_store_steps(self, phase: &'static str, host: &Host, steps: impl IntoIterator<Item = Step>) -> Self {
         self.then(phase, steps.into_iter().filter(|_| host.has_store()))
     }
 
@@ -97,7 +97,7 @@ impl Plan {
         self.then("install", [Step::Install(release), link])
     }
 
-    fn api(self, phase: &'static str, host: &Host) -> Self {
+    fn start_api_server(self, phase: &'static str, host: &Host) -> Self {
         let units = daemons::names(host)
             .into_iter()
             .filter(|name| matches!(*name, "kube-store" | "kube-apiserver" | daemons::VIRTUAL_IP));
@@ -106,8 +106,8 @@ impl Plan {
 
     /// Adds a step that uploads to the API. The store must be serving by then, whatever phases were skipped, so this
     /// also forbids it to bootstrap a new cluster.
-    fn upload(self, phase: &'static str, host: &Host, step: Step) -> Self {
-        self.then(phase, [step]).store(phase, host, [Step::ForbidBootstrap])
+    fn add_upload_step(self, phase: &'static str, host: &Host, step: Step) -> Self {
+        self.then(phase, [step]).add_store_steps(phase, host, [Step::ForbidBootstrap])
     }
 
     /// Prepares the host for another CNI plugin, and loads the images of built-in pods. Failures are warnings.
@@ -124,14 +124,14 @@ impl Plan {
     }
 
     /// Failures are warnings, because the kubelet can still pull the images.
-    fn images(self, phase: &'static str) -> Self {
+    fn import_images(self, phase: &'static str) -> Self {
         self.then(phase, [Step::ImportImages, Step::EnsureSandboxImage].map(Step::best_effort))
     }
 
-    fn node(self, host: &Host) -> Self {
+    fn start_node(self, host: &Host) -> Self {
         // The registry settings come first, so that they apply to the node's first pull.
         self.then("kubelet-start/registries", [Step::ApplyRegistries])
-            .images("kubelet-start/images")
+            .import_images("kubelet-start/images")
             .pod_network("kubelet-start", host)
             .then("kubelet-start", [Step::Start(daemons::names(host))])
             .then("kubelet-start/wait", [Step::AwaitNode])
@@ -149,14 +149,14 @@ impl Plan {
             .then("certs", [Step::CreateCas])
             .then("kubeconfig", [Step::Certificates(None)])
             .install(release)
-            .store("etcd/local", host, [Step::BootstrapStore])
+            .add_store_steps("etcd/local", host, [Step::BootstrapStore])
             .then("control-plane", [Step::CreateEncryptionKey])
-            .api("control-plane", host)
-            .upload("upload-config", host, Step::InitCluster(false))
+            .start_api_server("control-plane", host)
+            .add_upload_step("upload-config", host, Step::InitCluster(false))
             .then("upload-certs", certificate_key.map(Step::UploadCerts))
             .then("bootstrap-token", tokens.into_iter().map(Step::CreateToken))
             .then("addon", [Step::Addons(true)])
-            .node(host)
+            .start_node(host)
             .then("mark-control-plane", [Step::MarkNode])
             .then("scheduled-backups", [Step::ScheduleBackups, Step::FirstBackup.best_effort()])
             .then("kubelet-finalize", [])
@@ -170,7 +170,7 @@ impl Plan {
             .fold(self, |plan, phase| plan.then(phase, []))
             .then("kubelet-start", [Step::TrustCa(shared), Step::Certificates(Some(Box::new(token)))])
             .install(release)
-            .node(host)
+            .start_node(host)
     }
 
     pub fn join_control_plane(self, host: &Host, release: Release, shared: ClusterState, secrets: Files) -> Self {
@@ -178,10 +178,10 @@ impl Plan {
             .then("control-plane-prepare/certs", [Step::TrustCa(shared), Step::Certificates(None)])
             .then("control-plane-prepare/kubeconfig", [])
             .install(release)
-            .store("etcd-join", host, [Step::AddMember, Step::Start(vec!["kube-store"]), Step::PromoteMember])
-            .api("control-plane-prepare/control-plane", host)
-            .upload("control-plane-join/announce", host, Step::RegisterApiServer)
-            .node(host)
+            .add_store_steps("etcd-join", host, [Step::AddMember, Step::Start(vec!["kube-store"]), Step::PromoteMember])
+            .start_api_server("control-plane-prepare/control-plane", host)
+            .add_upload_step("control-plane-join/announce", host, Step::RegisterApiServer)
+            .start_node(host)
             .then("control-plane-join/mark-control-plane", [Step::RegisterApiServer, Step::MarkNode])
             .then("control-plane-join/scheduled-backups", [Step::ScheduleBackups])
     }
@@ -192,33 +192,33 @@ impl Plan {
         let revoke = start_store.into_iter().chain((!revoked.is_empty()).then_some(Step::Revoke(revoked)));
         self.then("certs", [Step::BeginRestore(backup.to_owned()), Step::RestoreFiles(backup.to_owned())])
             .then("certs", [Step::WriteSharedKeys(secrets), Step::Certificates(None)])
-            .store("etcd", host, [Step::CheckOldCluster(backup.to_owned())])
+            .add_store_steps("etcd", host, [Step::CheckOldCluster(backup.to_owned())])
             .install(release)
-            .store("etcd", host, [Step::RestoreStore(backup.to_owned()), Step::BootstrapStore])
+            .add_store_steps("etcd", host, [Step::RestoreStore(backup.to_owned()), Step::BootstrapStore])
             .then(revoked::PHASE, revoke)
-            .api("control-plane", host)
-            .store("upload-config/fence", host, [Step::FenceOldCluster])
-            .upload("upload-config", host, Step::InitCluster(true))
+            .start_api_server("control-plane", host)
+            .add_store_steps("upload-config/fence", host, [Step::FenceOldCluster])
+            .add_upload_step("upload-config", host, Step::InitCluster(true))
             .then("upload-config", [Step::DeleteLeaderLeases.best_effort()])
             .then("addon", [Step::Addons(false)])
             .then("kubelet-start/static-pods", [Step::RestoreManifests(backup.to_owned())])
-            .node(host)
+            .start_node(host)
             .then("mark-control-plane", [Step::MarkNode])
-            .then("cleanup", [Step::ScheduleBackups, Step::Remove(vec![paths::RESTORING])])
+            .then("cleanup", [Step::ScheduleBackups, Step::Remove(vec![paths::RESTORE_MARKER])])
     }
 
     /// Plans the part of an upgrade that does not affect running daemons.
-    pub fn prepare(host: &Host, release: Option<Release>, snapshot: PathBuf) -> Self {
+    pub fn prepare_upgrade(host: &Host, release: Option<Release>, snapshot: PathBuf) -> Self {
         Self::default()
             .then("preflight", host.is_control_plane.then_some(Step::AwaitApi))
-            .store("preflight", host, [Step::CheckMembers])
+            .add_store_steps("preflight", host, [Step::CheckMembers])
             .then("backup", host.is_control_plane.then_some(Step::Backup(snapshot)))
             .then("install", release.map(Step::Install))
-            .images("install")
+            .import_images("install")
     }
 
     /// Switches to an installed release. Each daemon is restarted once the previous one is serving.
-    pub fn switch(host: &Host, to: &str, issues_certificates: bool) -> Self {
+    pub fn switch_release(host: &Host, to: &str, issues_certificates: bool) -> Self {
         // kube-certs starts even if it cannot issue the certificates that a new configuration needs.
         let issued = (host.is_control_plane && issues_certificates).then_some(Step::Certificates(None));
         let plan =
@@ -237,15 +237,15 @@ impl Plan {
 
     /// Removes the pod network if `new` disables it: its CNI configuration would take precedence over most others.
     /// Also removes the load balancer pool's addresses and the WireGuard routes, if `new` no longer has them.
-    pub fn retire(old: &Host, new: &Host) -> Self {
+    pub fn remove_old_networking(old: &Host, new: &Host) -> Self {
         let is_retired = new.cluster.podnet.is_off() && !old.cluster.podnet.is_off();
-        Self::stop_encrypting(old, new)
+        Self::remove_wireguard_routes(old, new)
             .then("switch", is_retired.then_some(Step::CleanUpAfter("kube-podnet")))
             .then("switch", Self::withdraw_pool(old).filter(|_| !new.cluster.has_address_pool()))
     }
 
     /// The kube-podnet of `new` may be from a release that cannot remove the WireGuard routes.
-    pub fn stop_encrypting(old: &Host, new: &Host) -> Self {
+    pub fn remove_wireguard_routes(old: &Host, new: &Host) -> Self {
         let is_stopped = old.cluster.podnet.is_encrypted() && !new.cluster.podnet.is_encrypted();
         Self::default().then("switch", is_stopped.then(|| Step::RemoveWireguard.best_effort()))
     }
@@ -260,7 +260,7 @@ impl Plan {
         Self::default().then("upload-config", host.is_control_plane.then(|| Step::RevertConfig(release.to_owned())))
     }
 
-    pub fn upgraded(host: &Host, uploads: bool) -> Self {
+    pub fn after_upgrade(host: &Host, uploads: bool) -> Self {
         Self::default()
             .then("upload-config", (host.is_control_plane && uploads).then_some(Step::UploadConfig))
             .then("upload-config", host.is_control_plane.then_some(Step::UpgradeConfigFormat))
@@ -273,7 +273,7 @@ impl Plan {
     pub fn reset(host: &Host, is_last: bool, store: Option<PathBuf>, keys: Option<PathBuf>) -> Self {
         let leave = (host.is_control_plane && !is_last).then(|| Step::RemoveNode(host.name().to_owned()));
         // Backups are kept, because a restore begins with a reset.
-        let [data @ .., releases] = crate::cleanup::DIRECTORIES;
+        let [data @ .., releases] = crate::cleanup::DELETED_DIRS;
         let remove = [Step::Remove(data.into()), Step::RemoveConfiguration, Step::Remove(vec![releases])];
         Self::default()
             .then("preflight", [])
@@ -337,7 +337,7 @@ mod tests {
             ("control-plane/all", "install control-plane"),
             ("kubelet-start", "install kubelet-start"),
         ] {
-            let plan = init(&host(true)).only(named).expect("a phase");
+            let plan = init(&host(true)).only_phase(named).expect("a phase");
             assert_eq!((&*phases(&plan), plan.release().is_some()), (expected, expected.contains("install")));
         }
     }
@@ -353,7 +353,7 @@ mod tests {
 
     #[test]
     fn the_store_is_saved_and_backups_are_moved_before_anything_is_deleted() {
-        let plan = Plan::reset(&host(true), true, Some("saved.tar".into()), None).only("cleanup-node/all");
+        let plan = Plan::reset(&host(true), true, Some("saved.tar".into()), None).only_phase("cleanup-node/all");
         let steps = Vec::from_iter(plan.expect("a phase").0.into_iter().flat_map(|(_, steps)| steps));
         let order = ["back up the store", "move the cluster's backups", "--open-firewall", paths::STORE]
             .map(|words| steps.iter().position(|step| step.to_string().contains(words)).expect(words));

@@ -11,10 +11,10 @@ use anyhow::Context;
 use host_setup::files::{self, PRIVATE};
 use host_setup::system;
 
-use self::state::{Links, State};
+use self::state::{ReleaseLinks, UpgradeState};
 use crate::config::Host;
 use crate::daemons;
-use crate::paths::{CURRENT, ORIGIN, PREVIOUS, RELEASES};
+use crate::paths::{CURRENT, PREVIOUS, RELEASES, UPGRADE_ORIGIN_LINK};
 
 #[derive(Clone, Debug)]
 pub struct Release {
@@ -43,7 +43,7 @@ impl Release {
     }
 
     pub fn new(host: &Host, from: PathBuf, version: &str) -> anyhow::Result<Self> {
-        let files = daemons::files(host)?;
+        let files = daemons::release_files(host)?;
         let digest = ring::digest::digest(&ring::digest::SHA256, format!("{files:?}").as_bytes());
         let name = format!("{version}-{}", hex::encode(&digest.as_ref()[..4]));
         Ok(Self { name, from, programs: daemons::of(host).map(daemons::Daemon::program).collect(), files })
@@ -110,11 +110,12 @@ pub fn current() -> anyhow::Result<String> {
 }
 
 /// Reads the host's upgrade state from the symlinks and the running daemons.
-pub fn state(now: &Host) -> anyhow::Result<State> {
-    let links = Links { current: current()?, previous: target_of(PREVIOUS), origin: target_of(ORIGIN) };
+pub fn state(now: &Host) -> anyhow::Result<UpgradeState> {
+    let links =
+        ReleaseLinks { current: current()?, previous: target_of(PREVIOUS), origin: target_of(UPGRADE_ORIGIN_LINK) };
     let mut running = daemons::of(now).filter_map(|daemon| system::running_directory(daemon.name, RELEASES.as_ref()));
     let stale = running.find(|name| *name != links.current).map(|name| (name.clone(), host(&name).is_ok()));
-    Ok(State::of(links, stale))
+    Ok(UpgradeState::of(links, stale))
 }
 
 /// Fails if the host is set up with another release. Only `upgrade` may replace that, because it restarts the daemons.
@@ -134,7 +135,7 @@ pub fn host(name: &str) -> anyhow::Result<Host> {
 
 /// Makes a release the current one, at the host's Kubernetes version. It may have last run at another.
 pub fn activate(name: &str, host: &Host) -> anyhow::Result<()> {
-    version_move::configure(&Path::new(RELEASES).join(name), host.kubernetes_versions)
+    version_move::write_versions(&Path::new(RELEASES).join(name), host.kubernetes_versions)
         .and_then(|()| set_link(CURRENT, name))
 }
 

@@ -32,7 +32,7 @@ impl RemainingServer {
             host.api_at(at).ok().filter(|api| other != name && api.get("/readyz").is_ok()).map(|api| Self { api, at })
         };
         // A fenced node may not know the host on which its cluster was restored.
-        let successor = fence::successor().map(|ip| (String::new(), (ip, host.address().port()).into()));
+        let successor = fence::new_cluster_address().map(|ip| (String::new(), (ip, host.address().port()).into()));
         successor
             .into_iter()
             .chain(ClusterState::cached()?.servers)
@@ -61,9 +61,9 @@ pub fn remove(host: &Host, name: &str) -> anyhow::Result<()> {
     if was_server {
         remaining.replace_server(host, name)?;
     }
-    retry(TIMEOUT, || revocation::begin(&remaining.api, name))?;
+    retry(TIMEOUT, || revocation::begin_revocation(&remaining.api, name))?;
     let was_node = remaining.api.delete(&format!("/api/v1/nodes/{name}"))?;
-    revocation::finish(&remaining.api, host, name)?;
+    revocation::finish_revocation(&remaining.api, host, name)?;
     ensure!(was_member || was_server || was_node, "node {name} not found; any certificates for that name are revoked");
     if was_member || was_server {
         eprintln!(
@@ -126,7 +126,7 @@ fn other_host_with_name(host: &Host, server: Option<SocketAddr>, node: &Value) -
     if let Some(server) = server {
         return (server != host.address()).then(|| server.ip());
     }
-    let is_own = host.addresses().any(|own| node_addresses::includes(node, &own.to_string()));
+    let is_own = host.addresses().any(|own| node_addresses::node_has_address(node, &own.to_string()));
     node_addresses::preferred(node, node_addresses::PREFERRED_TYPES).filter(|_| !is_own)
 }
 

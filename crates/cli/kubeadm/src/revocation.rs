@@ -16,14 +16,14 @@ use crate::paths;
 /// The kubeconfigs whose user is the same on every host.
 pub const DAEMON_KUBECONFIGS: [&str; 2] = ["kube-proxy.conf", "kube-podnet.conf"];
 /// The Node annotation that lists the public key hashes of those kubeconfigs, after the time of their next renewal.
-const DAEMON_KEYS: &str = "coxswain.io/daemon-keys";
+const DAEMON_KEYS_ANNOTATION: &str = "coxswain.io/daemon-keys";
 const KEY_HASH_LENGTH: usize = 32;
 const CONFIG_MAPS: &str = "/api/v1/namespaces/kube-system/configmaps";
 const CONFIG_MAP: &str = "coxswain-revoked-nodes";
 /// How long the node's name stays unusable if its removal is interrupted.
-const BLOCK: SignedDuration = SignedDuration::from_mins(10);
+const NAME_BLOCK_DURATION: SignedDuration = SignedDuration::from_mins(10);
 /// Certificates and `Date` headers are accurate to a second.
-const MARGIN: SignedDuration = SignedDuration::from_secs(2);
+const CLOCK_MARGIN: SignedDuration = SignedDuration::from_secs(2);
 const PUBLISH_TIMEOUT: Duration = Duration::from_secs(10);
 const TIMEOUT: Duration = Duration::from_secs(30);
 
@@ -33,25 +33,25 @@ pub fn publish_daemon_keys(api: &Api, host: &Host) -> anyhow::Result<()> {
     for file in DAEMON_KUBECONFIGS {
         let pair = certs::embedded(&files::text(paths::etc(file))?);
         let facts = pki::inspect::facts(&pair.with_context(|| format!("{file} has no client certificate"))?.cert_pem)?;
-        renewal = renewal.min(facts.renewal());
+        renewal = renewal.min(facts.renewal_time());
         hashes.push(facts.pin[..KEY_HASH_LENGTH].to_owned());
     }
     let (path, keys) = (format!("/api/v1/nodes/{}", host.name()), format!("{renewal:.0} {}", hashes.join(" ")));
-    if api.get(&path)?["metadata"]["annotations"][DAEMON_KEYS] != *keys {
-        api.merge(&path, &json!({"metadata": {"annotations": {DAEMON_KEYS: keys}}}))?;
+    if api.get(&path)?["metadata"]["annotations"][DAEMON_KEYS_ANNOTATION] != *keys {
+        api.merge(&path, &json!({"metadata": {"annotations": {DAEMON_KEYS_ANNOTATION: keys}}}))?;
     }
     Ok(())
 }
 
 /// Returns the keys that a Node lists. After their renewal time, a host that was rolled back may have other keys.
 fn daemon_keys(node: &Value, now: Timestamp) -> Option<&str> {
-    let (renewal, hashes) = node["metadata"]["annotations"][DAEMON_KEYS].as_str()?.split_once(' ')?;
+    let (renewal, hashes) = node["metadata"]["annotations"][DAEMON_KEYS_ANNOTATION].as_str()?.split_once(' ')?;
     let is_well_formed = hashes.split(' ').map(str::len).eq([KEY_HASH_LENGTH; DAEMON_KUBECONFIGS.len()]);
     (is_well_formed && now < renewal.parse::<Timestamp>().ok()?).then_some(hashes)
 }
 
 /// Returns the daemon keys of all remaining nodes. Fails if any are unknown, because they would be revoked too.
-fn kept_keys(nodes: &[Value], removed: &str, now: Timestamp) -> anyhow::Result<String> {
+fn remaining_daemon_keys(nodes: &[Value], removed: &str, now: Timestamp) -> anyhow::Result<String> {
     let (mut kept, mut unknown) = (Vec::new(), Vec::new());
     for node in nodes.iter().filter(|node| node["metadata"]["deletionTimestamp"].is_null()) {
         match (api::meta::name(node), daemon_keys(node, now)) {
@@ -65,12 +65,12 @@ fn kept_keys(nodes: &[Value], removed: &str, now: Timestamp) -> anyhow::Result<S
 }
 
 /// Locks the node out, so that it gets no certificate newer than the cutoff that [`finish_revocation`] chooses.
-pub fn begin(api: &Api, name: &str) -> anyhow::Result<()> {
+pub fn begin_revocation(api: &Api, name: &str) -> anyhow::Result<()> {
     let path = format!("{CONFIG_MAPS}/{CONFIG_MAP}");
     if api.find(&path)?.is_none() {
         api.post(CONFIG_MAPS, &json!({"metadata": {"name": CONFIG_MAP}}))?;
     }
-    api.merge(&path, &json!({"data": {name: Timestamp::now() + BLOCK}}))?;
+    api.merge(&path, &json!({"data": {name: Timestamp::now() + NAME_BLOCK_DURATION}}))?;
     let users = [format!("system:node:{name}"), format!("coxswain:expired-node:{name}")];
     for request in api.list(SIGNING_REQUESTS)? {
         if users.iter().any(|user| request["spec"]["username"] == *user) {
@@ -81,21 +81,21 @@ pub fn begin(api: &Api, name: &str) -> anyhow::Result<()> {
 }
 
 /// Writes the final cutoff after the Node is deleted, and returns once newly issued certificates are accepted.
-pub fn finish(api: &Api, host: &Host, name: &str) -> anyhow::Result<()> {
+pub fn finish_revocation(api: &Api, host: &Host, name: &str) -> anyhow::Result<()> {
     let (behind, ahead) = retry(TIMEOUT, || clock_offsets(api, host))?;
-    let cutoff = Timestamp::now() + ahead + MARGIN;
-    retry(TIMEOUT, || write_cutoff(api, name, cutoff))?;
-    let wait = (cutoff + MARGIN).duration_since(Timestamp::now() + behind);
+    let cutoff = Timestamp::now() + ahead + CLOCK_MARGIN;
+    retry(TIMEOUT, || write_revocation_time(api, name, cutoff))?;
+    let wait = (cutoff + CLOCK_MARGIN).duration_since(Timestamp::now() + behind);
     std::thread::sleep(Duration::try_from(wait).unwrap_or_default().min(TIMEOUT));
     retry(TIMEOUT, || wake_kube_certs(api))
 }
 
-fn write_cutoff(api: &Api, name: &str, cutoff: Timestamp) -> anyhow::Result<()> {
+fn write_revocation_time(api: &Api, name: &str, cutoff: Timestamp) -> anyhow::Result<()> {
     let path = format!("{CONFIG_MAPS}/{CONFIG_MAP}");
     // Without this precondition, the keys of a node that is being removed concurrently could be restored.
     let version = api.get(&path)?["metadata"]["resourceVersion"].take();
     let mut data = json!({name: cutoff});
-    match retry(PUBLISH_TIMEOUT, || kept_keys(&api.list("/api/v1/nodes")?, name, Timestamp::now())) {
+    match retry(PUBLISH_TIMEOUT, || remaining_daemon_keys(&api.list("/api/v1/nodes")?, name, Timestamp::now())) {
         Ok(kept) => {
             data["_daemons"] = json!(cutoff);
             data["_keptDaemonKeys"] = kept.into();
@@ -112,7 +112,7 @@ fn write_cutoff(api: &Api, name: &str, cutoff: Timestamp) -> anyhow::Result<()> 
 fn clock_offsets(api: &Api, host: &Host) -> anyhow::Result<(SignedDuration, SignedDuration)> {
     let (mut lowest, mut highest) = (SignedDuration::ZERO, SignedDuration::ZERO);
     for server in ClusterState::fetch(api)?.servers.into_values().filter(|server| *server != host.address()) {
-        if let Ok(time) = host.api_at(server)?.time() {
+        if let Ok(time) = host.api_at(server)?.server_time() {
             let offset = time.duration_since(Timestamp::now());
             (lowest, highest) = (lowest.min(offset), highest.max(offset));
         }
@@ -134,8 +134,10 @@ mod tests {
     fn daemon_keys_are_revoked_only_if_all_remaining_keys_are_known() {
         let hashes = |name: &str| format!("{0} {0}", name.repeat(KEY_HASH_LENGTH));
         let keys = |name: &str, year: u16| format!("{year}-01-01T00:00:00Z {}", hashes(name));
-        let node = |name: &str, keys: &str| json!({"metadata": {"name": name, "annotations": {DAEMON_KEYS: keys}}});
-        let kept = |other: Value| kept_keys(&[node("a", &keys("a", 1971)), other], "b", Timestamp::UNIX_EPOCH);
+        let node =
+            |name: &str, keys: &str| json!({"metadata": {"name": name, "annotations": {DAEMON_KEYS_ANNOTATION: keys}}});
+        let kept =
+            |other: Value| remaining_daemon_keys(&[node("a", &keys("a", 1971)), other], "b", Timestamp::UNIX_EPOCH);
         let mut deleted = node("c", &keys("c", 1971));
         deleted["metadata"]["deletionTimestamp"] = json!(Timestamp::UNIX_EPOCH);
         for removed in [node("b", &keys("b", 1971)), node("b", ""), deleted] {

@@ -7,7 +7,7 @@ use anyhow::{Context as _, ensure};
 use host_setup::rest::{Api, each};
 use host_setup::{files, system};
 use host_volumes::ORPHANED;
-use local_volumes::moves::{INCOMING, MOVE};
+use local_volumes::moves::{MOVE, MOVE_SOURCE_ANNOTATION};
 use local_volumes::{DEFAULT_PARENT, limited};
 use serde_json::Value;
 
@@ -24,8 +24,8 @@ const CLOUD_VOLUMES: [&str; 7] = [
     "vsphereVolume",
 ];
 /// The DER encodings of two curves' object identifiers.
-const P384: &[u8] = &[0x06, 0x05, 0x2b, 0x81, 0x04, 0x00, 0x22];
-const P521: &[u8] = &[0x06, 0x05, 0x2b, 0x81, 0x04, 0x00, 0x23];
+const P384_OID: &[u8] = &[0x06, 0x05, 0x2b, 0x81, 0x04, 0x00, 0x22];
+const P521_OID: &[u8] = &[0x06, 0x05, 0x2b, 0x81, 0x04, 0x00, 0x23];
 
 /// The releases that differ in their preconditions, oldest first.
 #[derive(Clone, Copy, Debug, PartialEq, PartialOrd)]
@@ -72,17 +72,18 @@ pub fn check(previous: &Path, host: &Host, reverted: Option<&str>) -> anyhow::Re
     // Earlier releases lack this subcommand, and support neither size-limited volumes nor volume moves.
     let knows_moves = system::run(&kubeadm, &["volumes", "move", "--help"]).is_ok();
     if !knows_moves {
-        obstacles.extend(limited_images(Path::new(DEFAULT_PARENT)));
+        obstacles.extend(limited_volume_problems(Path::new(DEFAULT_PARENT)));
     }
     let mut check_cluster = || {
         let (api, node) = (host.api()?, host.name());
         if !knows_moves {
-            obstacles.extend(newer_volumes(&api, node));
+            obstacles.extend(pv_problems(&api, node));
         }
-        obstacles.extend(rejected_setting(&kubeadm, &cluster_state::after_revert(&api, reverted)?)?);
+        obstacles.extend(rejected_setting(&kubeadm, &cluster_state::preview_revert(&api, reverted)?)?);
         if generation < Generation::Later {
             obstacles.extend(unsupported_volumes(&api, node)?);
-            let orphans = volumes::of(host, None)?.volumes()?.into_iter().filter(|volume| volume.state == ORPHANED);
+            let orphans =
+                volumes::volume_host(host, None)?.volumes()?.into_iter().filter(|volume| volume.state == ORPHANED);
             obstacles.extend(orphans.map(|orphan| {
                 format!(
                     "it would erase the orphaned volume {}: run `kubeadm volumes adopt`",
@@ -91,7 +92,7 @@ pub fn check(previous: &Path, host: &Host, reverted: Option<&str>) -> anyhow::Re
             }));
         }
         if generation == Generation::V0_1_0 {
-            obstacles.extend(api.list("/api/v1/services")?.iter().filter_map(pool_finalizer));
+            obstacles.extend(api.list("/api/v1/services")?.iter().filter_map(finalizer_problem));
         }
         anyhow::Ok(())
     };
@@ -131,7 +132,8 @@ fn unsupported_keys(pki: &Path) -> Vec<String> {
     let unsupported = |path: std::path::PathBuf| {
         let keys = pki::key::public(&std::fs::read(&path).ok()?).ok()?;
         let has = |curve: &[u8]| keys.iter().any(|key| key.windows(curve.len()).any(|part| part == curve));
-        let curve = if has(P521) { "P-521" } else { (has(P384) && path.ends_with("sa.key")).then_some("P-384")? };
+        let curve =
+            if has(P521_OID) { "P-521" } else { (has(P384_OID) && path.ends_with("sa.key")).then_some("P-384")? };
         Some(format!("it cannot use the {curve} key in {}: rotate to another key type", path.display()))
     };
     entries.filter_map(|entry| unsupported(entry.path())).collect()
@@ -140,7 +142,7 @@ fn unsupported_keys(pki: &Path) -> Vec<String> {
 const TO_DIRECTORY: &str = "run `kubeadm volumes move NAMESPACE/NAME --to-class local --delete-source`";
 
 /// Finds this host's size-limited volumes without the API server.
-fn limited_images(parent: &Path) -> Vec<String> {
+fn limited_volume_problems(parent: &Path) -> Vec<String> {
     let paths = parent.read_dir().into_iter().flatten().flatten().map(|entry| entry.path());
     let is_image =
         |path: &Path| path.is_file() && path.file_name().is_some_and(|it| it.as_encoded_bytes().starts_with(b"pvc-"));
@@ -149,18 +151,18 @@ fn limited_images(parent: &Path) -> Vec<String> {
 }
 
 /// A control-plane node serves all volumes. A worker may read only its own, which it lists in its records.
-fn newer_volumes(api: &Api, node: &str) -> Vec<String> {
+fn pv_problems(api: &Api, node: &str) -> Vec<String> {
     let list = "/api/v1/persistentvolumes";
     let Ok(volumes) = api.list(list) else {
         let records =
             Path::new("/var/lib/kubelet").join(local_volumes::RECORDS).read_dir().into_iter().flatten().flatten();
         let own = records.filter_map(|record| api.find(&format!("{list}/{}", record.file_name().display())).ok()?);
-        return own.filter_map(|volume| newer_volume(&volume, node)).collect();
+        return own.filter_map(|volume| pv_problem(&volume, node)).collect();
     };
-    volumes.iter().filter_map(|volume| newer_volume(volume, node)).collect()
+    volumes.iter().filter_map(|volume| pv_problem(volume, node)).collect()
 }
 
-fn newer_volume(volume: &Value, node: &str) -> Option<String> {
+fn pv_problem(volume: &Value, node: &str) -> Option<String> {
     let (annotations, name) = (&volume["metadata"]["annotations"], api::meta::name(volume));
     let state = annotations[MOVE].as_str().map(|text| serde_json::from_str::<Value>(text).unwrap_or_default());
     let spec = &volume["spec"];
@@ -170,7 +172,7 @@ fn newer_volume(volume: &Value, node: &str) -> Option<String> {
             .as_str()
             .map(Path::new)
             .is_some_and(|it| it.starts_with(DEFAULT_PARENT) && it.is_file());
-    if state.is_some_and(|state| state["phase"] != "Moved") || !annotations[INCOMING].is_null() {
+    if state.is_some_and(|state| state["phase"] != "Moved") || !annotations[MOVE_SOURCE_ANNOTATION].is_null() {
         Some(format!("it would start pods on PersistentVolume {name}, which is being moved: finish or abort the move"))
     } else {
         (annotations[api::volumes::PROVISIONED_BY] == limited::PROVISIONER && !is_named)
@@ -213,7 +215,7 @@ fn volume_problem(volume: &Value, bound: &Value) -> Option<&'static str> {
     }
 }
 
-fn pool_finalizer(service: &Value) -> Option<String> {
+fn finalizer_problem(service: &Value) -> Option<String> {
     let metadata = &service["metadata"];
     let is_held = each(&metadata["finalizers"]).any(|name| name == "service.kubernetes.io/load-balancer-cleanup");
     let is_built_in = !metadata["annotations"]["coxswain.io/load-balancer-finalizer"].is_null();
@@ -259,7 +261,7 @@ mod tests {
         use base64::Engine as _;
         let dir = tempfile::tempdir()?;
         std::fs::create_dir(dir.path().join("etcd"))?;
-        for (file, curve) in [("sa.key", P384), ("ca.crt", P384), ("etcd/ca.crt", P521)] {
+        for (file, curve) in [("sa.key", P384_OID), ("ca.crt", P384_OID), ("etcd/ca.crt", P521_OID)] {
             // A SubjectPublicKeyInfo of an EC key with a one-byte point.
             let head = [0x30, 0x16, 0x30, 0x10, 0x06, 0x07, 0x2a, 0x86, 0x48, 0xce, 0x3d, 0x02, 0x01];
             let der = base64::prelude::BASE64_STANDARD.encode([&head, curve, &[0x03, 0x02, 0x00, 0x04]].concat());
@@ -292,9 +294,9 @@ mod tests {
     fn a_cloud_controllers_finalizer_is_left_to_it() {
         let finalizers = ["service.kubernetes.io/load-balancer-cleanup"];
         let mut service = json!({"metadata": {"namespace": "a", "name": "b", "finalizers": finalizers}});
-        assert_eq!(pool_finalizer(&service), None);
+        assert_eq!(finalizer_problem(&service), None);
         service["metadata"]["annotations"] = json!({"coxswain.io/load-balancer-finalizer": "true"});
-        assert!(pool_finalizer(&service).is_some_and(|text| text.contains("a/b")));
+        assert!(finalizer_problem(&service).is_some_and(|text| text.contains("a/b")));
     }
 
     #[test]
@@ -303,16 +305,16 @@ mod tests {
             (json!({api::volumes::PROVISIONED_BY: api::volumes::LOCAL}), None),
             (json!({api::volumes::PROVISIONED_BY: limited::PROVISIONER}), Some("limited")),
             (json!({MOVE: r#"{"phase": "Paused"}"#}), Some("being moved")),
-            (json!({INCOMING: "pvc-1"}), Some("being moved")),
+            (json!({MOVE_SOURCE_ANNOTATION: "pvc-1"}), Some("being moved")),
             (json!({MOVE: r#"{"phase": "Moved"}"#}), None),
         ] {
-            let problem = newer_volume(&json!({"metadata": {"annotations": annotations}}), "n");
+            let problem = pv_problem(&json!({"metadata": {"annotations": annotations}}), "n");
             assert_eq!(problem.is_some(), expected.is_some(), "{annotations}");
             assert!(problem.unwrap_or_default().contains(expected.unwrap_or_default()));
         }
         let dir = tempfile::tempdir()?;
         std::fs::create_dir(dir.path().join("pvc-1")).and(std::fs::write(dir.path().join("pvc-2"), ""))?;
-        assert!(matches!(&limited_images(dir.path())[..], [only] if only.contains("pvc-2")));
+        assert!(matches!(&limited_volume_problems(dir.path())[..], [only] if only.contains("pvc-2")));
         Ok(())
     }
 }

@@ -17,7 +17,7 @@ pub fn missing_programs(socket: &str) -> anyhow::Result<Vec<String>> {
     let config = configuration(socket)?;
     let Some(dirs) = search_path() else { return Ok(Vec::new()) };
     let is_there = |program: &String| dirs.split(':').any(|dir| Path::new(dir).join(program).is_file());
-    Ok(Vec::from_iter(programs(&config).into_iter().filter(|program| !is_there(program))))
+    Ok(Vec::from_iter(required_programs(&config).into_iter().filter(|program| !is_there(program))))
 }
 
 /// The sandbox image, as the runtime reports it, or else from containerd's configuration.
@@ -131,13 +131,13 @@ pub fn explain_disabled_cri(error: anyhow::Error) -> anyhow::Error {
 
 /// Returns containerd's `PATH` and its own directory, which it also searches for shims.
 fn search_path() -> Option<String> {
-    let process = system::process("containerd")?;
+    let process = system::proc_dir("containerd")?;
     let environment = std::fs::read_to_string(process.join("environ")).ok()?;
     let path = environment.split('\0').find_map(|variable| variable.strip_prefix("PATH="))?;
     Some(format!("{path}:{}", std::fs::read_link(process.join("exe")).ok()?.parent()?.display()))
 }
 
-fn programs(config: &Value) -> Vec<String> {
+fn required_programs(config: &Value) -> Vec<String> {
     let all = &config["containerd"];
     let runtime = &all["runtimes"][all["defaultRuntimeName"].as_str().unwrap_or_default()];
     if runtime["runtimeType"] != "io.containerd.runc.v2" {
@@ -198,9 +198,9 @@ mod tests {
         let with = |default: &str| {
             let crun = json!({"runtimeType": "io.containerd.runc.v2", "runtimePath": "", "options": {"BinaryName": "/bin/crun"}});
             let runtimes = json!({"crun": crun, "kata": {"runtimeType": "io.containerd.kata.v2"}});
-            programs(&json!({"containerd": {"defaultRuntimeName": default, "runtimes": runtimes}}))
+            required_programs(&json!({"containerd": {"defaultRuntimeName": default, "runtimes": runtimes}}))
         };
         assert_eq!(with("crun"), ["containerd-shim-runc-v2", "/bin/crun"]);
-        assert!(with("kata").is_empty() && programs(&Value::Null).is_empty());
+        assert!(with("kata").is_empty() && required_programs(&Value::Null).is_empty());
     }
 }

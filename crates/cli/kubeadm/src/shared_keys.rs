@@ -52,13 +52,20 @@ pub fn decrypt(secret: &Value, secret_key: &str) -> anyhow::Result<Files> {
 
 /// Reads the files that all control-plane nodes share.
 pub fn read(host: &Host) -> anyhow::Result<Files> {
-    host.secrets().iter().map(|name| Ok((name.clone(), files::text(host.locate(&paths::etc(name)))?))).collect()
+    host.secrets()
+        .iter()
+        .map(|name| Ok((name.clone(), files::text(host.resolve_pki_path(&paths::etc(name)))?)))
+        .collect()
 }
 
-/// Writes those files that are listed in [`Host::shared_key_files`].
+/// Writes those files that are listed in [`Host::secrets`].
 pub fn write(host: &Host, all: &Files) -> anyhow::Result<()> {
     for (name, text) in host.secrets().iter().filter_map(|name| all.get_key_value(name)) {
-        files::ensure(&paths::etc(name), text, if name.ends_with(".crt") { files::PUBLIC } else { PRIVATE })?;
+        files::write_if_changed(
+            &paths::etc(name),
+            text,
+            if name.ends_with(".crt") { files::PUBLIC_MODE } else { PRIVATE },
+        )?;
     }
     Ok(())
 }

@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use anyhow::{Context, ensure};
 use client::kubeconfig::Kubeconfig;
-use host_setup::certs::{self, Renew};
-use host_setup::rest::{Api, NodeProbe, Refused};
+use host_setup::certs::{self, RenewalPolicy};
+use host_setup::rest::{Api, NodeAdmissionProbe, Refused};
 use host_setup::system::{self, retry, systemctl};
 use host_setup::{dns_pods, files, monitoring, security};
 use jiff::Timestamp;
@@ -14,10 +14,10 @@ use jiff::Timestamp;
 use crate::certs_daemon::renew;
 use crate::cluster_state::{self, ClusterState};
 use crate::config::{self, Host, Timeouts};
-use crate::deferred::Write;
+use crate::deferred::DeferredWrite;
 use crate::doctor::{self, When};
 use crate::firewall::{self, remove_kubelet_chains};
-use crate::members::{self, Members};
+use crate::members::{self, StoreMembership};
 use crate::paths;
 use crate::release::{self, Release};
 use crate::token::{self, ValidatedToken};
@@ -134,7 +134,7 @@ impl std::fmt::Display for Step {
             Self::BootstrapStore => write!(f, "configure this node as the first store member"),
             Self::ForbidBootstrap => write!(f, "prevent the store from bootstrapping an empty cluster after data loss"),
             Self::Stop(units) => write!(f, "stop {}", units.join(", ")),
-            Self::BeginRestore(_) => write!(f, "record the backup's checksum in {}", paths::RESTORING),
+            Self::BeginRestore(_) => write!(f, "record the backup's checksum in {}", paths::RESTORE_MARKER),
             Self::RestoreFiles(_) => write!(f, "restore missing user-provided files from the backup"),
             Self::RestoreStore(backup) => write!(f, "restore {} from {}", paths::STORE, backup.display()),
             Self::RestoreManifests(_) => write!(f, "restore missing static pod manifests from the backup"),
@@ -237,11 +237,10 @@ impl Step {
             Self::WriteSharedKeys(all) => {
                 backup::keep_replaced_keys(host, all).and_then(|()| shared_keys::write(host, all))
             }
-            Self::TrustCa(shared) => {
-                files::ensure(paths::CA.as_ref(), &shared.bundle, files::PUBLIC).and_then(|_| shared.save_cache())
-            }
-            Self::Certificates(token) => certificates(host, token.as_deref(), timeout),
-            Self::Install(release) => release.install().and_then(|()| address_change::record_pinned(host)),
+            Self::TrustCa(shared) => files::write_if_changed(paths::CA.as_ref(), &shared.bundle, files::PUBLIC_MODE)
+                .and_then(|_| shared.save_cache()),
+            Self::Certificates(token) => ensure_certificates(host, token.as_deref(), timeout),
+            Self::Install(release) => release.install().and_then(|()| address_change::save_pinned_addresses(host)),
             Self::Link(paths::CURRENT, name) => release::activate(name, host),
             Self::Link(link, release) => release::set_link(link, release),
             Self::Prune => release::prune().and(backup::prune()),
@@ -260,7 +259,7 @@ impl Step {
             Self::FenceOldCluster => {
                 let map = retry(timeout, || host.api()?.find(cluster_state::PATH))?;
                 // A backup whose `kubeadm-config` is missing or damaged can be restored too.
-                fence::after_restore(host, &map.and_then(|map| ClusterState::of(&map).ok()).unwrap_or_default())
+                fence::fence_old_members(host, &map.and_then(|map| ClusterState::of(&map).ok()).unwrap_or_default())
             }
             Self::AddMember => add_member(host),
             Self::PromoteMember => {
@@ -274,42 +273,42 @@ impl Step {
                     "the store or API server is not ready (check `journalctl -u kube-store -u kube-apiserver`)",
                 )
             }
-            Self::CheckMembers => retry(STEP_TIMEOUT / 12, || doctor::store(host)).map(drop).context(
+            Self::CheckMembers => retry(STEP_TIMEOUT / 12, || doctor::check_store(host)).map(drop).context(
                 "a store member is unhealthy: recover it, remove it with `kubeadm remove-node NAME`, or skip this \
                  check with --skip-phases preflight",
             ),
             Self::AwaitNode => await_node(host, timeouts.kubelet_health_check.unsigned_abs()),
             Self::InitCluster(true) => {
                 let backup_epoch = retry(timeout, || cluster_state::epoch(&host.api()?))?;
-                Write::RestoredConfig { backup_epoch }.write_or_defer(host, timeout)
+                DeferredWrite::RestoredConfig { backup_epoch }.write_or_defer(host, timeout)
             }
             Self::InitCluster(false) => with_api(&|api| init_cluster(api, host)),
             Self::UploadConfig => {
-                Write::Config.defer_if_refused(host, timeout, &|api| cluster_state::upload(api, host))
+                DeferredWrite::Config.defer_if_refused(host, timeout, &|api| cluster_state::upload(api, host))
             }
-            Self::UpgradeConfigFormat => Write::ConfigFormat.write_or_defer(host, timeout),
+            Self::UpgradeConfigFormat => DeferredWrite::ConfigFormat.write_or_defer(host, timeout),
             Self::CleanUpAfter(daemon) => clean_up(daemon),
             Self::WithdrawPool(pool) => {
-                clean_up_with("kube-podnet", &[&["--load-balancer-only".into()], &pool[..]].concat())
+                clean_up_with_flags("kube-podnet", &[&["--load-balancer-only".into()], &pool[..]].concat())
             }
-            Self::RemoveWireguard => clean_up_with("kube-podnet", &["--wireguard-only".into()]),
+            Self::RemoveWireguard => clean_up_with_flags("kube-podnet", &["--wireguard-only".into()]),
             Self::RevertConfig(release) => {
-                Write::Config.defer_if_refused(host, timeout, &|api| cluster_state::revert(api, release))
+                DeferredWrite::Config.defer_if_refused(host, timeout, &|api| cluster_state::revert(api, release))
             }
             Self::Addons(is_new) => {
-                let options = retry(timeout, || addons::Options::decide(&host.api()?, host, *is_new))?;
-                Write::Addons(options).write_or_defer(host, timeout)
+                let options = retry(timeout, || addons::Options::for_host(&host.api()?, host, *is_new))?;
+                DeferredWrite::Addons(options).write_or_defer(host, timeout)
             }
-            Self::RegisterApiServer => Write::ServerAddress.write_or_defer(host, timeout),
-            Self::MarkNode => Write::NodeLabels.write_or_defer(host, timeout),
+            Self::RegisterApiServer => DeferredWrite::ServerAddress.write_or_defer(host, timeout),
+            Self::MarkNode => DeferredWrite::NodeLabels.write_or_defer(host, timeout),
             Self::CreateToken(grant) => with_api(&|api| api.apply(&grant.secret()).map(drop)),
             Self::UploadCerts(key) => with_api(&|api| token::upload_certs(api, host, key)),
             Self::ScheduleBackups => with_api(&backup::schedule::apply_cluster_default),
-            Self::FirstBackup => backup::schedule::take_first(host),
+            Self::FirstBackup => backup::schedule::take_first_backup(host),
             Self::DeleteLeaderLeases => delete_leader_leases(host),
             Self::StopBackups => backup::schedule::disable(),
             Self::RemoveConfiguration => crate::cert_dir::clear(host).and_then(|()| cleanup::remove_configuration()),
-            Self::SaveKeys(to) => backup::pack(host, to, &[]),
+            Self::SaveKeys(to) => backup::write_archive(host, to, &[]),
             Self::SaveStore(to) => backup::stopped::save(host, to).context(CANNOT_SAVE_STORE),
             Self::MoveBackups => backup::handover::send(host),
             Self::Backup(to) => backup::save(host, to),
@@ -321,11 +320,11 @@ impl Step {
             Self::Remove(all) => {
                 all.iter().try_for_each(|path| system::unmount_below(path.as_ref()).and_then(|()| files::remove(path)))
             }
-            Self::OpenFirewall(networks) => firewall::open(&firewall::traffic(host), networks),
-            Self::UpdateFirewall => firewall::update(&firewall::traffic(host)),
+            Self::OpenFirewall(networks) => firewall::open(&firewall::required_traffic(host), networks),
+            Self::UpdateFirewall => firewall::update(&firewall::required_traffic(host)),
             Self::CloseFirewall => firewall::close(),
             Self::EnableForwarding => cni_setup::enable_forwarding(),
-            Self::UseCniDir(dir) => cni_setup::use_dir(socket, dir),
+            Self::UseCniDir(dir) => cni_setup::use_plugin_dir(socket, dir),
             Self::UndoCniSetup => cni_setup::undo(),
             Self::UploadRegistries(settings) => with_api(&|api| registries::cluster::upload(api, settings)),
             Self::ApplyRegistries => registries::cluster::apply_before_start(host, timeout),
@@ -347,7 +346,7 @@ impl Step {
 
 /// Skipped in a copy of a running cluster, because a static pod such as kube-vip would claim that cluster's address.
 fn restore_manifests(host: &Host, from: &std::path::Path) -> anyhow::Result<()> {
-    if host.has_store() && fence::is_running(host, &backup::cluster(host, from)?.unwrap_or_default()) {
+    if host.has_store() && fence::is_old_cluster_running(host, &backup::cluster(host, from)?.unwrap_or_default()) {
         println!("[kubelet-start] skipped, because the backed-up cluster is still running");
         return Ok(());
     }
@@ -399,8 +398,8 @@ fn create_encryption_key() -> anyhow::Result<()> {
 
 /// Checks that external etcd is reachable, and holds no cluster whose data new encryption keys could not decrypt.
 fn check_external_etcd(host: &Host) -> anyhow::Result<()> {
-    let prefix = crate::lease_store::prefix(host);
-    let is_used = Members::of(host)?.value(&format!("{prefix}/namespaces/kube-system"))?.is_some();
+    let prefix = crate::lease_store::key_prefix(host);
+    let is_used = StoreMembership::of(host)?.value(&format!("{prefix}/namespaces/kube-system"))?.is_some();
     ensure!(
         !is_used || std::path::Path::new(paths::ENCRYPTION).exists(),
         "external etcd already contains a cluster under {prefix}: recover it with `kubeadm restore`, or delete that \
@@ -435,14 +434,14 @@ fn restart(unit: &str) -> anyhow::Result<()> {
 }
 
 fn check_serving(host: &Host) -> anyhow::Result<()> {
-    Members::of(host)?.check()?;
+    StoreMembership::of(host)?.require_quorum()?;
     host.api_at(host.address())?.get("/readyz").map(drop)
 }
 
 /// Issues or requests the host's certificates. A node cannot start without them, so a refused request is repeated here.
-fn certificates(host: &Host, token: Option<&Kubeconfig>, timeout: Duration) -> anyhow::Result<()> {
-    let ensure = || renew::ensure(host, &ClusterState::cached()?.servers, Renew::Due, token, &mut Vec::new());
-    let Some(refused) = Refused::catch(ensure())? else { return Ok(()) };
+fn ensure_certificates(host: &Host, token: Option<&Kubeconfig>, timeout: Duration) -> anyhow::Result<()> {
+    let ensure = || renew::ensure(host, &ClusterState::cached()?.servers, RenewalPolicy::Due, token, &mut Vec::new());
+    let Some(refused) = Refused::from_result(ensure())? else { return Ok(()) };
     eprintln!(
         "warning: {refused}\nThis node cannot start without its certificates; retrying for {} s.",
         timeout.as_secs()
@@ -455,7 +454,7 @@ fn certificates(host: &Host, token: Option<&Kubeconfig>, timeout: Duration) -> a
 
 /// Waits for a healthy node. If admission refuses the kubelet's writes, that is a warning: the kubelet retries them.
 fn await_node(host: &Host, timeout: Duration) -> anyhow::Result<()> {
-    let mut probe = NodeProbe::start();
+    let mut probe = NodeAdmissionProbe::start();
     let refused = retry(timeout, || {
         let as_kubelet = || Api::from_file(&paths::etc("kubelet.conf"));
         check_node_health(host)
@@ -485,17 +484,17 @@ fn check_node_health(host: &Host) -> anyhow::Result<()> {
     ensure!(renewed >= started, "the kubelet has not renewed its node Lease since it started");
     // Another CNI plugin can only be installed afterwards.
     if !host.cluster.podnet.is_off() {
-        doctor::node(host)?;
+        doctor::check_node(host)?;
     }
-    doctor::units(host).and_then(|_| doctor::health(host)).map(drop)
+    doctor::check_units(host).and_then(|_| doctor::check_health(host)).map(drop)
 }
 
 fn clean_up(daemon: &str) -> anyhow::Result<()> {
-    clean_up_with(daemon, &[])
+    clean_up_with_flags(daemon, &[])
 }
 
 /// Runs the package's program, because the current release lacks that of a disabled daemon.
-fn clean_up_with(daemon: &str, flags: &[String]) -> anyhow::Result<()> {
+fn clean_up_with_flags(daemon: &str, flags: &[String]) -> anyhow::Result<()> {
     let args = [&["--cleanup".to_owned()], flags].concat();
     system::run(&std::env::current_exe()?.with_file_name(daemon).to_string_lossy(), &args).map(drop)
 }

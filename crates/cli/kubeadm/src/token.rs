@@ -13,7 +13,7 @@ use crate::addons::CLUSTER_INFO;
 use crate::config::{BootstrapToken, Host};
 use crate::{cluster_state, shared_keys};
 
-pub const CERTS: &str = "kubeadm-certs";
+pub const CERTS_SECRET: &str = "kubeadm-certs";
 /// The lifetime of the uploaded certificates, as in upstream's kubeadm.
 const CERTS_TTL: SignedDuration = SignedDuration::from_hours(2);
 const GROUP: &str = "system:bootstrappers:kubeadm:default-node-token";
@@ -56,7 +56,7 @@ impl Token {
 
     /// Returns the CAs in `cluster-info` if this token has signed it. If pins are given, returns only the CAs that
     /// match one.
-    fn trusted(&self, info: &Value, pins: &[String]) -> anyhow::Result<String> {
+    fn verify_cluster_info(&self, info: &Value, pins: &[String]) -> anyhow::Result<String> {
         let (kubeconfig, id) = (info["data"]["kubeconfig"].as_str().unwrap_or_default(), &self.id);
         let signature = info["data"][format!("jws-kubeconfig-{id}")].as_str();
         let signature = signature.with_context(|| {
@@ -82,8 +82,8 @@ impl Token {
     /// Verifies the cluster at `host:port`, and returns a kubeconfig that authenticates with this token.
     pub fn discover(&self, endpoint: &str, pins: &[String]) -> anyhow::Result<Kubeconfig> {
         let server = format!("https://{endpoint}");
-        let trusted = self.trusted(&Api::anonymous(&server)?.get(CLUSTER_INFO)?, pins)?;
-        Kubeconfig::of(server.parse()?, Some(trusted.as_bytes()), None)?.with_token(self.text())
+        let trusted = self.verify_cluster_info(&Api::anonymous(&server)?.get(CLUSTER_INFO)?, pins)?;
+        Kubeconfig::from_pem(server.parse()?, Some(trusted.as_bytes()), None)?.with_token(self.text())
     }
 
     pub fn join_command(&self, endpoint: &str, bundle: &str) -> String {
@@ -147,7 +147,7 @@ pub fn upload_certs(api: &Api, host: &Host, key: &str) -> anyhow::Result<()> {
     let description = "Proxy for managing TTL for the kubeadm-certs secret".to_owned();
     let timer = BootstrapToken { description, ttl: CERTS_TTL, usages: Vec::new(), ..Default::default() };
     let owner = api.apply(&ValidatedToken::new(&timer, Timestamp::now())?.secret())?["metadata"].take();
-    let mut secret = shared_keys::encrypt(CERTS, &shared_keys::read(host)?, key);
+    let mut secret = shared_keys::encrypt(CERTS_SECRET, &shared_keys::read(host)?, key);
     secret["metadata"]["ownerReferences"] =
         json!([{"apiVersion": "v1", "kind": "Secret", "name": owner["name"], "uid": owner["uid"]}]);
     api.apply(&secret).map(drop)
@@ -167,11 +167,11 @@ mod tests {
         let kubeconfig = format!("certificate-authority-data: {}", base64::prelude::BASE64_STANDARD.encode(&both));
         let signature = pki::token::detached(&kubeconfig, &token.id, &token.secret);
         let info = json!({"data": {"kubeconfig": kubeconfig, format!("jws-kubeconfig-{}", token.id): signature}});
-        assert!(token.trusted(&info, &[cluster_state::pins(&own)[0].to_uppercase()]).is_ok());
-        assert_eq!(token.trusted(&info, &cluster_state::pins(&own)).ok(), Some(own));
-        assert_eq!(token.trusted(&info, &[]).ok(), Some(both));
-        assert!(token.trusted(&info, &["sha256:00".into()]).is_err());
-        assert!(Token { secret: "x".repeat(16), ..token }.trusted(&info, &[]).is_err());
+        assert!(token.verify_cluster_info(&info, &[cluster_state::pins(&own)[0].to_uppercase()]).is_ok());
+        assert_eq!(token.verify_cluster_info(&info, &cluster_state::pins(&own)).ok(), Some(own));
+        assert_eq!(token.verify_cluster_info(&info, &[]).ok(), Some(both));
+        assert!(token.verify_cluster_info(&info, &["sha256:00".into()]).is_err());
+        assert!(Token { secret: "x".repeat(16), ..token }.verify_cluster_info(&info, &[]).is_err());
     }
 
     #[test]

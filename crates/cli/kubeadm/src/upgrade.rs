@@ -6,9 +6,9 @@ use anyhow::{Context as _, ensure};
 use host_setup::files;
 
 use crate::config::{Host, Timeouts};
-use crate::paths::{ORIGIN, PREVIOUS, RELEASES};
+use crate::paths::{PREVIOUS, RELEASES, UPGRADE_ORIGIN_LINK};
 use crate::plan::Plan;
-use crate::release::state::{Action, Side, State, Transition};
+use crate::release::state::{Action, Transition, TransitionEnd, UpgradeState};
 use crate::step::Step;
 use crate::{cluster_state, release, rollback};
 
@@ -30,7 +30,7 @@ pub fn apply(transition: &Transition, new: &Host, timeouts: &Timeouts, dry_run: 
 }
 
 /// Does not check the host's health, which may be the reason for the rollback.
-pub fn roll_back(now: &Host, state: &State, dry_run: bool, has_preflight: bool) -> anyhow::Result<()> {
+pub fn roll_back(now: &Host, state: &UpgradeState, dry_run: bool, has_preflight: bool) -> anyhow::Result<()> {
     let transition =
         &state.rollback().context("no previous release to roll back to: this host has not been upgraded")?;
     let Transition { from, to, .. } = transition;
@@ -52,7 +52,7 @@ pub fn roll_back(now: &Host, state: &State, dry_run: bool, has_preflight: bool) 
         )
     })?;
     runner.run(&transition.commit)?;
-    Plan::upgraded(&target, false).run(&target, dry_run)
+    Plan::after_upgrade(&target, false).run(&target, dry_run)
 }
 
 #[derive(Clone, Copy)]
@@ -75,22 +75,22 @@ impl Runner<'_> {
     fn run_one(&self, action: &Action) -> anyhow::Result<()> {
         let Self { transition: Transition { from, to, .. }, new, .. } = *self;
         let old = || self.old.with_context(|| format!("cannot read release {from}"));
-        let run = |plan: Plan, host: &Host| plan.run_within(self.timeouts, host, self.dry_run);
+        let run = |plan: Plan, host: &Host| plan.run_with_timeouts(self.timeouts, host, self.dry_run);
         match action {
-            Action::Switch(Side::To) => run(Plan::switch(new, to, self.issues_certificates), new),
-            Action::Switch(Side::From) => run(Plan::switch(old()?, from, false), old()?),
-            Action::StopEncrypting => run(Plan::stop_encrypting(new, old()?), old()?),
-            Action::Retire => run(self.old.map(|old| Plan::retire(old, new)).unwrap_or_default(), new),
+            Action::Switch(TransitionEnd::To) => run(Plan::switch_release(new, to, self.issues_certificates), new),
+            Action::Switch(TransitionEnd::From) => run(Plan::switch_release(old()?, from, false), old()?),
+            Action::StopEncrypting => run(Plan::remove_wireguard_routes(new, old()?), old()?),
+            Action::Retire => run(self.old.map(|old| Plan::remove_old_networking(old, new)).unwrap_or_default(), new),
             Action::RevertConfig => run(Plan::revert_config(new, from), new),
             Action::SetPrevious(Some(name)) => {
                 run(Plan::default().then("switch", [Step::Link(PREVIOUS, name.clone())]), new)
             }
             _ if self.dry_run => Ok(()),
             Action::SetPrevious(None) => files::remove(PREVIOUS),
-            Action::ForgetConfigChange(name) => files::remove(cluster_state::change_record(name)),
-            Action::SetOrigin(name) => release::set_link(ORIGIN, name),
-            Action::RemoveOrigin => files::remove(ORIGIN),
-            Action::RenameOriginToPrevious => release::rename_link(ORIGIN.as_ref(), PREVIOUS),
+            Action::ForgetConfigChange(name) => files::remove(cluster_state::change_record_path(name)),
+            Action::SetOrigin(name) => release::set_link(UPGRADE_ORIGIN_LINK, name),
+            Action::RemoveOrigin => files::remove(UPGRADE_ORIGIN_LINK),
+            Action::RenameOriginToPrevious => release::rename_link(UPGRADE_ORIGIN_LINK.as_ref(), PREVIOUS),
         }
     }
 }

@@ -11,7 +11,7 @@ use crate::deferred;
 use crate::paths::{self, ETC, PKI};
 
 /// Directories with data or logs, which a symlink does not bring into a backup.
-const NOT_CONFIGURATION: [&str; 10] = [
+const EXCLUDED_DIRS: [&str; 10] = [
     "/dev",
     "/proc",
     "/sys",
@@ -24,16 +24,16 @@ const NOT_CONFIGURATION: [&str; 10] = [
     paths::STORE,
 ];
 
-pub fn of(host: &Host) -> anyhow::Result<BTreeSet<PathBuf>> {
+pub fn list_user_files(host: &Host) -> anyhow::Result<BTreeSet<PathBuf>> {
     // Symlinked directories give our files other names.
     let real = |path: &Path| Some(path.parent()?.canonicalize().ok()?.join(path.file_name()?));
     let ours = BTreeSet::from_iter(managed_files(host).iter().filter_map(|path| real(path)));
-    let logs = Vec::from_iter(in_extra_args(host, true).iter().filter_map(|path| real(path)));
+    let logs = Vec::from_iter(paths_in_extra_args(host, true).iter().filter_map(|path| real(path)));
     let is_users = |path: &PathBuf| {
         real(path).is_some_and(|path| !ours.contains(&path) && !logs.iter().any(|log| is_log(&path, log)))
-            && host_setup::files::target_of_draft(path).is_none()
+            && host_setup::files::target_of_temp_file(path).is_none()
     };
-    let all = files_below(ETC.as_ref(), &[])?.into_iter().chain(in_extra_args(host, false));
+    let all = files_below(ETC.as_ref(), &[])?.into_iter().chain(paths_in_extra_args(host, false));
     Ok(all.filter(|path| path.is_file()).filter(is_users).collect())
 }
 
@@ -52,7 +52,7 @@ fn files_below(dir: &Path, entered: &[PathBuf]) -> anyhow::Result<Vec<PathBuf>> 
         real.starts_with(&data) || data.starts_with(&real)
     };
     let is_loop = entered.iter().any(|outer| outer.starts_with(&real));
-    if is_loop || (!entered.is_empty() && dir.is_symlink() && NOT_CONFIGURATION.into_iter().any(is_data)) {
+    if is_loop || (!entered.is_empty() && dir.is_symlink() && EXCLUDED_DIRS.into_iter().any(is_data)) {
         eprintln!("warning: the backup does not follow {}, which leads to data, logs or its parent", dir.display());
         return Ok(Vec::new());
     }
@@ -67,7 +67,7 @@ fn files_below(dir: &Path, entered: &[PathBuf]) -> anyhow::Result<Vec<PathBuf>> 
 }
 
 /// Returns the paths in `extraArgs`: either those of `logs`, or all others.
-fn in_extra_args(host: &Host, logs: bool) -> Vec<PathBuf> {
+fn paths_in_extra_args(host: &Host, logs: bool) -> Vec<PathBuf> {
     let cluster = &host.cluster;
     let all = [&cluster.api_server.extra_args, &cluster.controller_manager.extra_args, &cluster.scheduler.extra_args];
     let args = all.into_iter().flatten().chain(&cluster.etcd.local.extra_args);
@@ -75,16 +75,17 @@ fn in_extra_args(host: &Host, logs: bool) -> Vec<PathBuf> {
     values.filter(|value| value.starts_with('/')).map(PathBuf::from).collect()
 }
 
-/// The files that a restore regenerates, or takes from [`Host::shared_key_files`].
+/// The files that a restore regenerates, or takes from [`Host::secrets`].
 fn managed_files(host: &Host) -> BTreeSet<PathBuf> {
     let wanted = host.wanted(&Servers::new());
     let pairs =
         wanted.certificates.iter().flat_map(|one| ["crt", "key"].map(|end| format!("{PKI}/{}.{end}", one.path)));
     let kubeconfigs = wanted.kubeconfigs.iter().map(|one| one.file.clone());
-    let records = ["cluster.json", paths::STORE_MEMBERS, paths::RESTORING, paths::SUPERSEDED, paths::DOWNTIMES];
+    let records =
+        ["cluster.json", paths::STORE_MEMBERS, paths::RESTORE_MARKER, paths::FENCED_MARKER, paths::STORE_DOWNTIMES];
     let records = records.into_iter().chain(deferred::FILES).map(str::to_owned);
     let all = pairs.chain(kubeconfigs).chain(records).chain(host.secrets()).map(|name| paths::etc(&name));
-    all.flat_map(|path| [host.locate(&path), path]).collect()
+    all.flat_map(|path| [host.resolve_pki_path(&path), path]).collect()
 }
 
 #[cfg(test)]
@@ -99,8 +100,8 @@ mod tests {
             [("audit-log-path", "/a.log"), ("tls-sni-cert-key", "/b.crt,/b.key:b.example"), ("event-ttl", "1h")];
         host.cluster.api_server.extra_args =
             given.map(|(name, value)| Arg { name: name.into(), value: value.into() }).into();
-        assert_eq!(in_extra_args(&host, false), ["/b.crt", "/b.key"].map(PathBuf::from));
-        let is_log = |path: &str| is_log(path.as_ref(), &in_extra_args(&host, true)[0]);
+        assert_eq!(paths_in_extra_args(&host, false), ["/b.crt", "/b.key"].map(PathBuf::from));
+        let is_log = |path: &str| is_log(path.as_ref(), &paths_in_extra_args(&host, true)[0]);
         assert_eq!(["/a.log", "/a-2026-01-01T00-00-00.000.log", "/a-policy.yaml"].map(is_log), [true, true, false]);
     }
 
@@ -109,7 +110,7 @@ mod tests {
         let root = tempfile::tempdir()?;
         let etc = root.path().join("etc");
         for name in ["etc/manifests/pod.yaml", "elsewhere/own", "unrelated"] {
-            host_setup::files::write(&root.path().join(name), "", host_setup::files::PUBLIC)?;
+            host_setup::files::write(&root.path().join(name), "", host_setup::files::PUBLIC_MODE)?;
         }
         for (link, target) in [("linked", "../elsewhere"), ("linked/back", "../etc"), ("up", ".."), ("proc", "/proc")] {
             std::os::unix::fs::symlink(target, etc.join(link))?;

@@ -65,7 +65,7 @@ pub fn run(host: &Host) -> anyhow::Result<()> {
 /// Checks that the virtual IP is in a subnet of the node's interface, since it is announced only on that link.
 pub fn check_subnet(host: &Host) -> anyhow::Result<()> {
     let Some(wanted) = host.virtual_ip().filter(|_| host.is_control_plane) else { return Ok(()) };
-    let (subnets, own) = (crate::node_addresses::of_interfaces()?, host.address().ip());
+    let (subnets, own) = (crate::node_addresses::interface_addresses()?, host.address().ip());
     let interface = subnets.iter().find(|(_, subnet)| subnet.addr() == own).map(|(name, _)| name);
     let fits = |subnet: &IpNet| subnet.network() < wanted && wanted < subnet.broadcast();
     ensure!(

@@ -12,7 +12,7 @@ use crate::config::Host;
 use crate::paths;
 
 /// Describes a kubeadm host. `kubeconfig` replaces the host's own credentials.
-pub fn of(host: &Host, kubeconfig: Option<&Path>) -> anyhow::Result<VolumeHost> {
+pub fn volume_host(host: &Host, kubeconfig: Option<&Path>) -> anyhow::Result<VolumeHost> {
     let arguments = system::arguments("kubelet").unwrap_or_default();
     let root = arguments.iter().rev().find_map(|flag| flag.strip_prefix("--root-dir=")).unwrap_or(paths::KUBELET);
     let nodes = vec![(host.name().to_owned(), root.into())];
@@ -23,8 +23,8 @@ pub fn of(host: &Host, kubeconfig: Option<&Path>) -> anyhow::Result<VolumeHost> 
 
 /// The `doctor` check for orphaned, missing and stale volumes.
 pub fn check(host: &Host) -> anyhow::Result<String> {
-    let volumes = of(host, None)?.volumes()?;
-    let faults = Vec::from_iter(volumes.iter().filter_map(Volume::fault));
+    let volumes = volume_host(host, None)?.volumes()?;
+    let faults = Vec::from_iter(volumes.iter().filter_map(Volume::describe_problem));
     ensure!(faults.is_empty(), "{}", faults.join("; "));
     Ok(format!("{} on this host, none orphaned or missing", volumes.len()))
 }

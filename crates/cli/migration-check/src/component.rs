@@ -20,7 +20,7 @@ impl Component {
     pub fn read(name: &'static str, spec: &Value, config_maps: &Path) -> anyhow::Result<Self> {
         let container = each(&spec["containers"]).find(|container| container["name"] == name);
         let container = container.with_context(|| format!("the pod has no container named {name}"))?;
-        let environment = Vec::from_iter(each(&container["env"]).filter_map(variable));
+        let environment = Vec::from_iter(each(&container["env"]).filter_map(env_variable));
         let mounts = Vec::from_iter(each(&container["volumeMounts"]).filter_map(|it| mount(it, spec, config_maps)));
         let mut arguments: Vec<String> = Vec::new();
         for word in each(&container["command"]).skip(1).chain(each(&container["args"])).filter_map(Value::as_str) {
@@ -36,7 +36,7 @@ impl Component {
         let missing = programs.filter(|program| program.trim_start_matches("/usr/local/bin/") != name);
         Ok(Self {
             name,
-            arguments: arguments.into_iter().map(|word| on_host(&word, &mounts).unwrap_or(word)).collect(),
+            arguments: arguments.into_iter().map(|word| translate_host_path(&word, &mounts).unwrap_or(word)).collect(),
             environment,
             missing_programs: missing.map(str::to_owned).collect(),
         })
@@ -50,7 +50,7 @@ impl Component {
 }
 
 /// Downward API values differ between nodes, so an example value is used for them.
-fn variable(entry: &Value) -> Option<(String, String)> {
+fn env_variable(entry: &Value) -> Option<(String, String)> {
     let field = entry["valueFrom"]["fieldRef"]["fieldPath"].as_str();
     let example = field.map(|field| if field.contains("IP") { "192.0.2.1" } else { "example" });
     Some((entry["name"].as_str()?.to_owned(), entry["value"].as_str().or(example)?.to_owned()))
@@ -66,7 +66,7 @@ fn mount<'a>(mount: &'a Value, spec: &Value, config_maps: &Path) -> Option<(&'a 
     Some((mount["mountPath"].as_str()?, root.join(mount["subPath"].as_str().unwrap_or_default())))
 }
 
-fn on_host(argument: &str, mounts: &[(&str, PathBuf)]) -> Option<String> {
+fn translate_host_path(argument: &str, mounts: &[(&str, PathBuf)]) -> Option<String> {
     let (flag, value) = argument.split_once('=')?;
     let below = mounts.iter().filter_map(|(inside, host)| Some((host, Path::new(value).strip_prefix(inside).ok()?)));
     let (host, rest) = below.min_by_key(|(_, rest)| rest.components().count())?;

@@ -14,7 +14,7 @@ use crate::finding::{Finding, Severity};
 const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The warnings of a daemon that accepts its arguments, or else its error.
-type Verdict = Result<Vec<String>, String>;
+type ValidationResult = Result<Vec<String>, String>;
 
 /// Returns what the daemon in the directory `programs` would refuse or ignore.
 pub fn check(component: &Component, programs: &Path) -> anyhow::Result<Vec<Finding>> {
@@ -35,7 +35,7 @@ pub fn check(component: &Component, programs: &Path) -> anyhow::Result<Vec<Findi
 /// Returns the errors and warnings. A daemon stops at its first error, so it runs again without each refused setting.
 fn collect(
     mut arguments: Vec<String>,
-    validate: impl Fn(&[String]) -> anyhow::Result<Verdict>,
+    validate: impl Fn(&[String]) -> anyhow::Result<ValidationResult>,
 ) -> anyhow::Result<(Vec<String>, Vec<String>)> {
     let (mut errors, mut removed) = (Vec::new(), Vec::<String>::new());
     loop {
@@ -74,7 +74,7 @@ fn words(text: &str) -> impl Iterator<Item = &str> {
     text.split(|c: char| !c.is_alphanumeric() && !"-_./".contains(c)).filter(|word| !word.is_empty())
 }
 
-fn validate(program: &Path, component: &Component, arguments: &[String]) -> anyhow::Result<Verdict> {
+fn validate(program: &Path, component: &Component, arguments: &[String]) -> anyhow::Result<ValidationResult> {
     let mut command = tokio::process::Command::new(program);
     command.args(["--validate-only", "--logging-format=json"]);
     command.args(arguments.iter().filter(|argument| key(argument) != "--logging-format"));
@@ -86,23 +86,23 @@ fn validate(program: &Path, component: &Component, arguments: &[String]) -> anyh
     let output = output.with_context(|| {
         format!("cannot run {}: run kubeadm from the unpacked release, beside the daemons", program.display())
     })?;
-    Ok(verdict(output.status.success(), &String::from_utf8_lossy(&output.stderr)))
+    Ok(parse_validation_output(output.status.success(), &String::from_utf8_lossy(&output.stderr)))
 }
 
 /// Returns the message of a JSON log line, followed by its other fields.
-fn logged(line: &str) -> Option<String> {
+fn log_message(line: &str) -> Option<String> {
     let mut entry: Value = serde_json::from_str(line).ok()?;
     let fields = entry.get_mut("fields")?.as_object_mut()?;
     let message = fields.remove("message")?.as_str()?.to_owned();
     Some(fields.iter().fold(message, |text, (name, value)| format!("{text} {name}={value}")))
 }
 
-fn verdict(is_valid: bool, stderr: &str) -> Verdict {
+fn parse_validation_output(is_valid: bool, stderr: &str) -> ValidationResult {
     if is_valid {
-        return Ok(stderr.lines().filter_map(logged).collect());
+        return Ok(stderr.lines().filter_map(log_message).collect());
     }
     let is_help = |line: &str| ["tip:", "Usage:", "For more information"].iter().any(|start| line.starts_with(start));
-    let lines = stderr.lines().map(str::trim).filter(|line| !line.is_empty() && logged(line).is_none());
+    let lines = stderr.lines().map(str::trim).filter(|line| !line.is_empty() && log_message(line).is_none());
     let error = Vec::from_iter(lines.take_while(|line| !is_help(line))).join(" ").replace(" Caused by:", ":");
     Err(error.trim_start_matches("error: ").trim_start_matches("Error: ").to_owned())
 }
@@ -113,14 +113,14 @@ mod tests {
 
     #[test]
     fn every_refused_flag_and_gate_is_listed_once() {
-        let gates = |text: &str| daemon::gates::Gates::kubernetes(text, &[]);
+        let gates = |text: &str| daemon::gates::Gates::parse_kubernetes_gates(text, &[]);
         let command = clap::Command::new("daemon").no_binary_name(true).args([
             clap::Arg::new("gates").long("gates").value_parser(gates),
             clap::Arg::new("mode").long("mode").value_parser(["RBAC"]).required(true),
         ]);
         let validate = |arguments: &[String]| {
             let error = command.clone().try_get_matches_from(arguments).err().map(|error| error.to_string());
-            Ok(verdict(error.is_none(), &error.unwrap_or_default()))
+            Ok(parse_validation_output(error.is_none(), &error.unwrap_or_default()))
         };
         let arguments = ["--gate=1", "--gates=WatchList=true,KMSv1=true,QOSReserved=true", "--mode=ABAC"];
         let (errors, _) = collect(arguments.map(str::to_owned).into(), validate).expect("runs");
@@ -132,7 +132,10 @@ mod tests {
     #[test]
     fn warnings_and_causes_are_read_from_stderr() {
         let warning = r#"{"level":"WARN","fields":{"message":"ignored","port":1}}"#;
-        assert_eq!(verdict(true, warning), Ok(vec!["ignored port=1".to_owned()]));
-        assert_eq!(verdict(false, &format!("{warning}\nError: a\n\nCaused by:\n    b\n")), Err("a: b".to_owned()));
+        assert_eq!(parse_validation_output(true, warning), Ok(vec!["ignored port=1".to_owned()]));
+        assert_eq!(
+            parse_validation_output(false, &format!("{warning}\nError: a\n\nCaused by:\n    b\n")),
+            Err("a: b".to_owned())
+        );
     }
 }

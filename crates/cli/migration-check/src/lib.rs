@@ -38,12 +38,12 @@ pub fn check(kubeconfig: &Path, manifests: &Path, programs: &Path) -> anyhow::Re
         let status = json!({"addresses": addresses, "daemonEndpoints": ports});
         nodes.push(json!({"metadata": {"name": api::meta::name(node)}, "status": status}));
     }
-    let needed = match versions::needed(&api.get("/version")?) {
+    let needed = match versions::minimum_version(&api.get("/version")?) {
         Ok(version) => version,
         Err(finding) => return Ok(vec![finding]),
     };
     let of_daemon = |component: &mut Component| {
-        let version = if component.name == "etcd" { None } else { versions::require(component, needed) };
+        let version = if component.name == "etcd" { None } else { versions::require_version(component, needed) };
         anyhow::Ok(Vec::from_iter(version.into_iter().chain(flags::check(component, programs)?)))
     };
     let of_static_pod = |name| static_pod(name, manifests)?.as_mut().map(of_daemon).transpose();

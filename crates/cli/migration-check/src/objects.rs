@@ -14,33 +14,33 @@ use crate::finding::Severity::{Blocker, Warning};
 const KINDS: &[(&str, Option<&str>)] = &[
     ("CSIDriver", None),
     ("CronJob", Some("/spec/jobTemplate/spec/template/spec")),
-    ("DaemonSet", TEMPLATE),
-    ("Deployment", TEMPLATE),
+    ("DaemonSet", TEMPLATE_SPEC_POINTER),
+    ("Deployment", TEMPLATE_SPEC_POINTER),
     ("HorizontalPodAutoscaler", None),
-    ("Job", TEMPLATE),
+    ("Job", TEMPLATE_SPEC_POINTER),
     ("Lease", None),
     ("PersistentVolume", None),
     ("PersistentVolumeClaim", None),
     ("Pod", Some("/spec")),
     ("PodGroup", None),
     ("PodTemplate", Some("/template/spec")),
-    ("ReplicaSet", TEMPLATE),
-    ("ReplicationController", TEMPLATE),
+    ("ReplicaSet", TEMPLATE_SPEC_POINTER),
+    ("ReplicationController", TEMPLATE_SPEC_POINTER),
     ("ResourceSlice", None),
-    ("StatefulSet", TEMPLATE),
+    ("StatefulSet", TEMPLATE_SPEC_POINTER),
     ("Workload", None),
 ];
-const TEMPLATE: Option<&str> = Some("/spec/template/spec");
+const TEMPLATE_SPEC_POINTER: Option<&str> = Some("/spec/template/spec");
 
 /// Upstream's kubelet waits for the controller manager to attach volumes of these types.
-const ATTACHED: [&str; 3] = ["fc", "flexVolume", "iscsi"];
+const ATTACHABLE_VOLUME_TYPES: [&str; 3] = ["fc", "flexVolume", "iscsi"];
 /// Upstream has removed or disabled these volume types too.
-const REMOVED: [&str; 9] =
+const REMOVED_VOLUME_TYPES: [&str; 9] =
     ["cephfs", "flocker", "gitRepo", "glusterfs", "photonPersistentDisk", "quobyte", "rbd", "scaleIO", "storageos"];
 
 /// Returns whether the objects of a kind need to be read.
 pub fn is_checked(row: &Resource) -> bool {
-    KINDS.iter().any(|(kind, _)| *kind == &*row.kind) || features::fields::can_contain(&row.kind)
+    KINDS.iter().any(|(kind, _)| *kind == &*row.kind) || features::fields::can_have_gated_fields(&row.kind)
 }
 
 pub fn check(features: Features, row: &Resource, object: &Value) -> Vec<Finding> {
@@ -59,8 +59,10 @@ pub fn check(features: Features, row: &Resource, object: &Value) -> Vec<Finding>
     }
     let persistent = (&*row.kind == "PersistentVolume").then_some(&object["spec"]);
     for volume in each(&pod["volumes"]).chain(persistent) {
-        for source in ATTACHED.iter().chain(&REMOVED).filter(|source| volume[**source].is_object()) {
-            let severity = if ATTACHED.contains(source) { severity } else { Warning };
+        for source in
+            ATTACHABLE_VOLUME_TYPES.iter().chain(&REMOVED_VOLUME_TYPES).filter(|source| volume[**source].is_object())
+        {
+            let severity = if ATTACHABLE_VOLUME_TYPES.contains(source) { severity } else { Warning };
             findings.push(severity.finding(
                 &subject,
                 format!("{source} volumes are not supported"),
@@ -87,7 +89,7 @@ fn gated_fields(features: Features, row: &Resource, object: &Value, pod: &Value)
     ];
     let others = others.into_iter().filter(|(_, is_used)| *is_used).map(|(field, _)| field.to_owned());
     let dotted = |pointer: &str| pointer.trim_start_matches('/').replace('/', ".");
-    let gated = GatedFields::with(features, row, object);
+    let gated = GatedFields::extract_from(features, row, object);
     // Upstream's kubelet reports `runningInUserNamespace` on every node, and nothing here reads it.
     gated.pointers().filter(|pointer| !pointer.starts_with("/status/nodeInfo/")).map(dotted).chain(others).collect()
 }

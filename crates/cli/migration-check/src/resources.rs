@@ -11,8 +11,8 @@ use crate::finding::Severity::{Blocker, Warning};
 use crate::objects;
 
 pub fn check(api: &Api, features: Features) -> anyhow::Result<Vec<Finding>> {
-    let gated = [resources::gated(features), resources::gated_betas(features)].concat();
-    let rows = [resources::all(), resources::workloads(), resources::beta_devices(), gated].concat();
+    let gated = [resources::gated(features), resources::feature_gated_betas(features)].concat();
+    let rows = [resources::all(), resources::workload_alpha_kinds(), resources::dra_beta_kinds(), gated].concat();
     let (mut findings, mut seen) = (Vec::new(), BTreeSet::new());
     for (group, version) in built_in_versions(api)? {
         let root = if group.is_empty() { format!("/api/{version}") } else { format!("/apis/{group}/{version}") };

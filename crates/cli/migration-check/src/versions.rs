@@ -10,7 +10,7 @@ use crate::finding::Severity::Blocker;
 const FLAG: &str = "--emulated-version";
 
 /// Returns the oldest version of Coxswain that is not older than a server with this `/version`.
-pub fn needed(info: &Value) -> Result<Version, Finding> {
+pub fn minimum_version(info: &Value) -> Result<Version, Finding> {
     let minor = |field: &str| info[field].as_str()?.trim_end_matches('+').parse::<u32>().ok();
     let minor = minor("emulationMinor").or(minor("minor")).unwrap_or_default();
     Version::ALL.iter().copied().find(|version| version.minor() >= minor).ok_or_else(|| {
@@ -20,7 +20,7 @@ pub fn needed(info: &Value) -> Result<Version, Finding> {
 }
 
 /// Adds the flag to a daemon that would be older than `needed` without it, so that the other checks see the fixed daemon.
-pub fn require(component: &mut Component, needed: Version) -> Option<Finding> {
+pub fn require_version(component: &mut Component, needed: Version) -> Option<Finding> {
     if needed == Version::default() || component.flag(FLAG).is_some() {
         return None;
     }
@@ -56,7 +56,7 @@ mod tests {
             (json!({"minor": "37", "emulationMinor": "36"}), Some(V1_36)),
             (json!({"minor": "38", "emulationMinor": "38"}), None),
         ] {
-            assert_eq!(needed(&info).ok(), expected, "{info}");
+            assert_eq!(minimum_version(&info).ok(), expected, "{info}");
         }
     }
 
@@ -65,10 +65,12 @@ mod tests {
         let command = ["a", "--feature-gates=Other=true,PodsAPI=false", "--feature-gates=ClusterTrustBundle=true"];
         let spec = json!({"containers": [{"name": "a", "command": command}]});
         let mut component = Component::read("a", &spec, "/".as_ref()).expect("valid");
-        assert_eq!(require(&mut component, V1_36), None);
+        assert_eq!(require_version(&mut component, V1_36), None);
         assert_eq!(features(&component), Features::DEFAULT.with(Gate::ClusterTrustBundle, true));
-        assert!(require(&mut component, V1_37).is_some_and(|it| it.problem.contains("--emulated-version=1.37")));
-        assert_eq!(require(&mut component, V1_37), None);
+        assert!(
+            require_version(&mut component, V1_37).is_some_and(|it| it.problem.contains("--emulated-version=1.37"))
+        );
+        assert_eq!(require_version(&mut component, V1_37), None);
         assert_eq!(features(&component), Features::of(V1_37).with(Gate::PodsAPI, false));
     }
 }

@@ -3,36 +3,36 @@
 use anyhow::ensure;
 use features::Version;
 
-use crate::settings::Settings;
-use crate::versions::{FLAG, Versions, named};
+use crate::settings::DaemonSettings;
+use crate::versions::{FLAG, Versions, parse_kubeadm_version};
 
 /// Like [`named`], for an optional argument.
 pub fn requested(text: Option<&str>) -> anyhow::Result<Option<Version>> {
-    text.map_or(Ok(None), named).map_err(anyhow::Error::msg)
+    text.map_or(Ok(None), parse_kubeadm_version).map_err(anyhow::Error::msg)
 }
 
-/// Like [`requested_version`], for `kubeadm upgrade`. Scripts pass `kubeadm version`'s output to mean this release.
+/// Like [`requested`], for `kubeadm upgrade`. Scripts pass `kubeadm version`'s output to mean this release.
 /// That is the same for every cluster, so it requests no move.
 pub fn requested_move(text: Option<&str>) -> anyhow::Result<Option<Version>> {
     requested(text.filter(|text| !text.starts_with(daemon::VERSION)))
 }
 
 /// Returns the versions of `kubeadm init`: the `requested` one, or else those of an `existing` cluster, or the latest.
-pub fn for_init(
+pub fn versions_for_init(
     requested: Option<Version>,
     existing: Option<Versions>,
-    settings: &Settings,
+    settings: &DaemonSettings,
 ) -> anyhow::Result<Versions> {
-    let named = requested.or(settings.pinned().map(|(_, version)| version));
+    let named = requested.or(settings.first_pinned_daemon().map(|(_, version)| version));
     let versions = named.map(Versions::all).or(existing).unwrap_or(Versions::all(Version::LATEST));
     check_extra_args(settings, versions).map(|()| versions)
 }
 
 /// Fails if an extra argument gives a daemon another version than the host's, which would skip a move's checks.
-pub fn check_extra_args(settings: &Settings, versions: Versions) -> anyhow::Result<()> {
-    for (daemon, version) in settings.all_pinned() {
+pub fn check_extra_args(settings: &DaemonSettings, versions: Versions) -> anyhow::Result<()> {
+    for (daemon, version) in settings.pinned_daemons() {
         ensure!(
-            version == versions.of(daemon),
+            version == versions.of_daemon(daemon),
             "an extra argument of {daemon} sets --{FLAG}={version}, but this node is at Kubernetes {versions}: remove it"
         );
     }
@@ -60,7 +60,8 @@ mod tests {
 
     #[test]
     fn only_a_new_cluster_that_names_no_version_gets_the_latest() {
-        let (plain, pinned) = (Settings::default(), settings(&["kubelet"], "--emulated-version=1.36", Value::Null));
+        let (plain, pinned) =
+            (DaemonSettings::default(), settings(&["kubelet"], "--emulated-version=1.36", Value::Null));
         for (requested, existing, settings, expected) in [
             (None, None, &plain, Some(V1_37)),
             (Some(V1_36), None, &plain, Some(V1_36)),
@@ -68,7 +69,10 @@ mod tests {
             (None, None, &pinned, Some(V1_36)),
             (Some(V1_37), None, &pinned, None),
         ] {
-            assert_eq!(for_init(requested, existing.map(Versions::all), settings).ok(), expected.map(Versions::all));
+            assert_eq!(
+                versions_for_init(requested, existing.map(Versions::all), settings).ok(),
+                expected.map(Versions::all)
+            );
         }
     }
 

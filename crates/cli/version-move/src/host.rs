@@ -10,9 +10,9 @@ use features::Version;
 use host_setup::rest::Api;
 use host_setup::system;
 
-use crate::order::{self, Next, Peers};
-use crate::report::Report;
-use crate::settings::{Change, Settings};
+use crate::order::{self, HostVersions, NextSwitch};
+use crate::report::VersionChangeReport;
+use crate::settings::{DaemonSettings, VersionChange};
 use crate::versions::Versions;
 use crate::{stored, units};
 
@@ -33,45 +33,45 @@ pub trait Host: Sync {
     /// Returns the addresses of the cluster's API servers, by node name.
     fn api_servers(&self, api: &Api) -> anyhow::Result<BTreeMap<String, SocketAddr>>;
     /// Returns the user's settings.
-    fn settings(&self) -> Settings;
+    fn settings(&self) -> DaemonSettings;
     /// Restarts daemons in this order, and waits until the node is healthy.
     fn restart(&self, daemons: &[&'static str]) -> anyhow::Result<()>;
 }
 
-fn list(hosts: &[String]) -> String {
+fn format_hosts(hosts: &[String]) -> String {
     let more = hosts.len().saturating_sub(MAX_HOSTS_SHOWN);
     hosts[..hosts.len() - more].join(", ") + &if more > 0 { format!(" and {more} more") } else { String::new() }
 }
 
-fn kubelets(api: &Api) -> anyhow::Result<BTreeMap<String, String>> {
-    api.list_paged("/api/v1/nodes").map(|node| Ok(order::kubelet(&node?))).collect()
+fn kubelet_versions(api: &Api) -> anyhow::Result<BTreeMap<String, String>> {
+    api.list_paged("/api/v1/nodes").map(|node| Ok(order::node_kubelet_version(&node?))).collect()
 }
 
-fn observe(host: &dyn Host) -> anyhow::Result<Peers> {
+fn observe_peer_versions(host: &dyn Host) -> anyhow::Result<HostVersions> {
     let api = host.connect(host.api_server())?;
     let probe = |(name, server): (String, SocketAddr)| {
         let answer = host.connect(Some(server)).and_then(|api| api.with_timeout(PROBE_TIMEOUT).get("/version"));
         (name, answer.ok().and_then(|answer| answer["gitVersion"].as_str()?.parse().ok()))
     };
-    Ok(Peers {
+    Ok(HostVersions {
         api_servers: system::in_parallel(host.api_servers(&api)?, probe).into_iter().collect(),
-        kubelets: host.api_server().map(|_| kubelets(&api)).transpose()?.unwrap_or_default(),
+        kubelets: host.api_server().map(|_| kubelet_versions(&api)).transpose()?.unwrap_or_default(),
     })
 }
 
 /// Returns the hosts that are not known to run only `version`. It needs a control-plane node.
 pub fn hosts_not_at(host: &dyn Host, version: Version) -> anyhow::Result<Vec<String>> {
-    Ok(observe(host)?.hosts_not_at(version))
+    Ok(observe_peer_versions(host)?.hosts_not_at(version))
 }
 
 /// The check of `kubeadm doctor`: fails if this host, or a Node that it may list, differs from the cluster's version.
 pub fn diagnose(host: &dyn Host, api: &Api) -> anyhow::Result<String> {
-    let (own, cluster) = (units::configured()?, stored::fetch(api)?);
+    let (own, cluster) = (units::configured()?, stored::fetch_cluster_version(api)?);
     ensure!(own == Versions::all(cluster), "the cluster is at {cluster}, but this node runs {own}");
     ensure!(!units::is_interrupted(own), "the move to {cluster} was interrupted before all daemons had restarted");
-    let kubelets = host.api_server().map(|_| kubelets(api)).transpose()?.unwrap_or_default();
-    let others = Peers { kubelets, ..Peers::default() }.hosts_not_at(cluster);
-    ensure!(others.is_empty(), "the cluster is at {cluster}, but not {}", list(&others));
+    let kubelets = host.api_server().map(|_| kubelet_versions(api)).transpose()?.unwrap_or_default();
+    let others = HostVersions { kubelets, ..HostVersions::default() }.hosts_not_at(cluster);
+    ensure!(others.is_empty(), "the cluster is at {cluster}, but not {}", format_hosts(&others));
     Ok(format!("Kubernetes {cluster}"))
 }
 
@@ -79,7 +79,7 @@ pub fn diagnose(host: &dyn Host, api: &Api) -> anyhow::Result<String> {
 ///
 /// The API is read only if `checks_cluster`, and may be down: that can be the reason for the rollback.
 pub fn check_rollback(host: &dyn Host, release: &Path, checks_cluster: bool) -> anyhow::Result<()> {
-    let read = || stored::fetch(&host.connect(None)?.with_timeout(PROBE_TIMEOUT));
+    let read = || stored::fetch_cluster_version(&host.connect(None)?.with_timeout(PROBE_TIMEOUT));
     let cluster = checks_cluster.then(read).and_then(Result::ok).unwrap_or_default();
     units::check_supported(release, cluster.max(units::configured()?.api_server))
 }
@@ -93,7 +93,7 @@ pub fn print_version(cluster: Version, shows_move: bool) {
 }
 
 /// One host's part in a move to another Kubernetes version.
-pub struct Move<'a> {
+pub struct VersionMove<'a> {
     host: &'a dyn Host,
     own: Versions,
     /// The cluster's version.
@@ -101,7 +101,7 @@ pub struct Move<'a> {
     target: Version,
 }
 
-impl<'a> Move<'a> {
+impl<'a> VersionMove<'a> {
     /// `versions` are the cluster's and the target. Returns `None` without them, or if cluster and host are at the
     /// target.
     pub fn plan(host: &'a dyn Host, versions: Option<[Version; 2]>) -> anyhow::Result<Option<Self>> {
@@ -123,32 +123,35 @@ impl<'a> Move<'a> {
     }
 
     /// Fails if the move cannot start. Returns its report, unless the cluster has already started it.
-    pub fn check(&self) -> anyhow::Result<Option<Report>> {
+    pub fn check(&self) -> anyhow::Result<Option<VersionChangeReport>> {
         let Self { host, own, stored, target } = *self;
         host.settings().check_not_pinned()?;
         if stored == target {
-            return Change::new(host.settings(), own.others, target).check_kubelet().check_losses().map(|()| None);
+            return VersionChange::new(host.settings(), own.others, target)
+                .check_kubelet()
+                .check_losses()
+                .map(|()| None);
         }
         ensure!(
             host.api_server().is_some(),
             "the cluster is at Kubernetes {stored}: to move it to {target}, run this on a control-plane node first"
         );
         if target > stored {
-            let others = observe(host)?.other_releases(daemon::build_info::version());
+            let others = observe_peer_versions(host)?.hosts_on_other_builds(daemon::build_info::version());
             ensure!(
                 others.is_empty(),
                 "cannot move to Kubernetes {target} until all nodes run this release: install it and run `kubeadm \
                  upgrade apply` without a version on {}",
-                list(&others)
+                format_hosts(&others)
             );
         }
         let report = self.report(stored)?;
         report.check_losses().map(|()| Some(report))
     }
 
-    fn report(&self, from: Version) -> anyhow::Result<Report> {
+    fn report(&self, from: Version) -> anyhow::Result<VersionChangeReport> {
         let api = self.host.connect(self.host.api_server())?;
-        let report = Change::new(self.host.settings(), from, self.target).check(&api);
+        let report = VersionChange::new(self.host.settings(), from, self.target).check(&api);
         report.with_context(|| format!("cannot check the cluster for Kubernetes {}", self.target))
     }
 
@@ -163,29 +166,29 @@ impl<'a> Move<'a> {
         }
         if stored != target {
             println!("[version] set the cluster's Kubernetes version to {target}");
-            system::retry(API_TIMEOUT, || stored::store(&host.connect(host.api_server())?, target))
+            system::retry(API_TIMEOUT, || stored::store_cluster_version(&host.connect(host.api_server())?, target))
                 .context("cannot update ConfigMap kube-system/kubeadm-config")?;
         }
         if units::is_interrupted(own) {
             self.apply(own)?;
         }
         loop {
-            let peers = system::retry(API_TIMEOUT, || observe(host))?;
+            let peers = system::retry(API_TIMEOUT, || observe_peer_versions(host))?;
             match peers.next(host.node_name(), host.api_server().is_some(), own, target) {
-                Next::Switch(next) => own = self.switch(own, next)?,
-                Next::Done => {
+                NextSwitch::Switch(next) => own = self.switch_daemons(own, next)?,
+                NextSwitch::Done => {
                     update_cluster()?;
                     println!("\nThis node runs Kubernetes {target}.");
                     let others = peers.hosts_not_at(target);
                     if !others.is_empty() {
-                        println!("To finish, run `kubeadm upgrade node` on {}.", list(&others));
+                        println!("To finish, run `kubeadm upgrade node` on {}.", format_hosts(&others));
                     }
                     return Ok(());
                 }
-                Next::Wait(others) => {
+                NextSwitch::Wait(others) => {
                     update_cluster()?;
                     println!("\nThis node runs Kubernetes {own}. The move to {target} is not finished.");
-                    println!("Run `kubeadm upgrade node` on {}, and then here again.", list(&others));
+                    println!("Run `kubeadm upgrade node` on {}, and then here again.", format_hosts(&others));
                     return Ok(());
                 }
             }
@@ -197,7 +200,7 @@ impl<'a> Move<'a> {
         units::switch(versions, |daemons| self.host.restart(daemons))
     }
 
-    fn switch(&self, own: Versions, next: Versions) -> anyhow::Result<Versions> {
+    fn switch_daemons(&self, own: Versions, next: Versions) -> anyhow::Result<Versions> {
         let host = self.host;
         // Objects can have been created since the move began.
         if host.api_server().is_some() && next.api_server < own.api_server {
@@ -214,7 +217,7 @@ impl<'a> Move<'a> {
         // Other hosts read the reported version to decide whether they may switch.
         let reported = system::retry(REPORT_TIMEOUT, || {
             let (_, version) =
-                order::kubelet(&host.connect(None)?.get(&format!("/api/v1/nodes/{}", host.node_name()))?);
+                order::node_kubelet_version(&host.connect(None)?.get(&format!("/api/v1/nodes/{}", host.node_name()))?);
             ensure!(version.parse() == Ok(next.others), "the Node still reports {version}");
             Ok(())
         });

@@ -1,7 +1,7 @@
 //! Moves a cluster to another Kubernetes version, for `kubeadm` and `coxswain`. Only `--emulated-version` changes.
 //!
-//! 1. [`Change::check`] compares the daemons' gates before and after (`settings`), and reads the cluster's `objects`.
-//!    Its [`Report`] lists what the move could break, and what it would lose.
+//! 1. [`VersionChange::check`] compares the daemons' gates before and after (`settings`), and reads the cluster's `objects`.
+//!    Its [`VersionChangeReport`] lists what the move could break, and what it would lose.
 //! 2. The cluster records its new version.
 //! 3. Each host switches its daemons as far as the `order` allows: no daemon is ever newer than an API server.
 //!    [`VersionMove`] does this for a kubeadm [`Host`].
@@ -21,8 +21,8 @@ pub mod stored;
 mod units;
 mod versions;
 
-pub use host::{Host, Move, check_rollback, diagnose, hosts_not_at, print_version};
-pub use report::Report;
-pub use settings::{Change, Settings};
-pub use units::{configure, host_state};
-pub use versions::{DAEMONS, FLAG, Versions, named, of_arguments};
+pub use host::{Host, VersionMove, check_rollback, diagnose, hosts_not_at, print_version};
+pub use report::VersionChangeReport;
+pub use settings::{DaemonSettings, VersionChange};
+pub use units::{host_state, write_versions};
+pub use versions::{DAEMONS, FLAG, Versions, of_arguments, parse_kubeadm_version};

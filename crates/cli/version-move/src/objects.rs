@@ -5,9 +5,9 @@ use features::{Features, Gate, Version, fields};
 use host_setup::rest::{Api, each, has_condition};
 use serde_json::Value;
 
-use crate::report::Report;
+use crate::report::VersionChangeReport;
 use crate::selinux::VolumeSharing;
-use crate::settings::{self, Change};
+use crate::settings::{self, VersionChange};
 use crate::versions::KUBELET;
 
 const WEBHOOKS: [&str; 2] = ["MutatingWebhookConfiguration", "ValidatingWebhookConfiguration"];
@@ -40,15 +40,15 @@ const NEW_SAFE_SYSCTLS: [&str; 2] = ["net.ipv4.tcp_notsent_lowat", "net.ipv4.tcp
 /// The signer of the bundle that the controller manager publishes, and would publish again.
 const API_SERVER_SIGNER: &str = "kubernetes.io/kube-apiserver-serving";
 
-impl Change {
+impl VersionChange {
     /// Checks only the kubelet's configuration, which can differ between hosts.
-    pub(crate) fn check_kubelet(&self) -> Report {
-        Scan::new(self).finish()
+    pub(crate) fn check_kubelet(&self) -> VersionChangeReport {
+        CompatibilityScan::new(self).finish()
     }
 
     /// Reads the cluster through an API server that still runs the old version. Changes nothing.
-    pub fn check(&self, api: &Api) -> anyhow::Result<Report> {
-        let mut scan = Scan::new(self);
+    pub fn check(&self, api: &Api) -> anyhow::Result<VersionChangeReport> {
+        let mut scan = CompatibilityScan::new(self);
         if self.turns_off(Gate::ManifestBasedAdmissionControlConfig) {
             for dir in self.settings.static_manifests()? {
                 let problem = "Static admission manifests would stop the API server. Create their webhooks and \
@@ -57,7 +57,7 @@ impl Change {
             }
         }
         let mut rows = [resources::all(), resources::gated(Features::of(self.from))].concat();
-        rows.retain(|row| KINDS.contains(&&*row.kind) || fields::can_contain(&row.kind));
+        rows.retain(|row| KINDS.contains(&&*row.kind) || fields::can_have_gated_fields(&row.kind));
         rows.sort_by_key(|row| (KINDS.iter().position(|kind| *kind == &*row.kind), row.kind.to_string()));
         rows.dedup_by_key(|row| row.kind.to_string());
         for row in rows {
@@ -75,15 +75,15 @@ impl Change {
 }
 
 /// Collects the findings of a sequence of objects. Pure.
-struct Scan<'a> {
-    change: &'a Change,
+struct CompatibilityScan<'a> {
+    change: &'a VersionChange,
     sharing: VolumeSharing,
-    report: Report,
+    report: VersionChangeReport,
 }
 
-impl<'a> Scan<'a> {
-    fn new(change: &'a Change) -> Self {
-        let mut scan = Self { change, sharing: VolumeSharing::default(), report: Report::default() };
+impl<'a> CompatibilityScan<'a> {
+    fn new(change: &'a VersionChange) -> Self {
+        let mut scan = Self { change, sharing: VolumeSharing::default(), report: VersionChangeReport::default() };
         scan.report.to = change.to;
         let kubelet = &change.settings.kubelet;
         if kubelet["memoryThrottlingFactor"].is_number() {
@@ -140,7 +140,7 @@ impl<'a> Scan<'a> {
             "PodCertificateRequest" => self.add_loss(Gate::PodCertificateRequest, hidden, name),
             "StorageVersionMigration" => self.add_loss(Gate::StorageVersionMigrator, hidden, name),
             _ if WEBHOOKS.contains(&kind) => {
-                for webhook in each(&object["webhooks"]).filter(|it| each(&it["rules"]).any(matches_reviews)) {
+                for webhook in each(&object["webhooks"]).filter(|it| each(&it["rules"]).any(matches_review_resources)) {
                     let problem = "These webhooks will no longer receive TokenReviews, SubjectAccessReviews and the \
                         like. Check that they do not need them";
                     let name = format!("{name}: {}", webhook["name"].as_str().unwrap_or_default());
@@ -174,7 +174,7 @@ impl<'a> Scan<'a> {
         if change.to >= Version::V1_37 {
             return;
         }
-        let flags = change.settings.values(KUBELET, "allowed-unsafe-sysctls").flat_map(|list| list.split(','));
+        let flags = change.settings.flag_values(KUBELET, "allowed-unsafe-sysctls").flat_map(|list| list.split(','));
         let configured = each(&change.settings.kubelet["allowedUnsafeSysctls"]).filter_map(Value::as_str);
         let allowed = Vec::from_iter(flags.chain(configured));
         for sysctl in each(&context["sysctls"]).filter_map(|it| Some(it["name"].as_str()?.replace('/', "."))) {
@@ -186,7 +186,7 @@ impl<'a> Scan<'a> {
         }
     }
 
-    fn finish(mut self) -> Report {
+    fn finish(mut self) -> VersionChangeReport {
         for conflict in Vec::from_iter(self.sharing.conflicts()) {
             let problem = "On a node with SELinux, one of these pods will not start beside the others. Set \
                 securityContext.seLinuxChangePolicy: Recursive in all of them";
@@ -200,7 +200,7 @@ fn advice(problem: &str, gate: Gate, value: bool) -> String {
     format!("{problem}, or set the feature gate {}={value} for {}", gate.name(), settings::users(gate).join(", "))
 }
 
-fn matches_reviews(rule: &Value) -> bool {
+fn matches_review_resources(rule: &Value) -> bool {
     let has = |list: &str, wanted: &str| each(&rule[list]).any(|it| it == wanted || it == "*" || it == "*/*");
     let names = |resource: &str| has("resources", resource) || has("resources", &format!("{resource}/*"));
     has("operations", "CREATE") && REVIEWS.iter().any(|(group, resource)| has("apiGroups", group) && names(resource))
@@ -212,13 +212,13 @@ mod tests {
     use serde_json::json;
 
     use super::*;
-    use crate::settings::Settings;
+    use crate::settings::DaemonSettings;
     use crate::settings::tests::settings;
     use crate::versions::DAEMONS;
 
-    fn scan(settings: Settings, [from, to]: [Version; 2], kind: &str, mut object: Value) -> Report {
-        let change = Change::new(settings, from, to);
-        let mut scan = Scan::new(&change);
+    fn scan(settings: DaemonSettings, [from, to]: [Version; 2], kind: &str, mut object: Value) -> VersionChangeReport {
+        let change = VersionChange::new(settings, from, to);
+        let mut scan = CompatibilityScan::new(&change);
         object["metadata"] = json!({"name": "a"});
         scan.visit(kind, &object);
         scan.finish()
@@ -246,11 +246,11 @@ mod tests {
             ("StorageVersionMigration", condition("Succeeded"), "StorageVersionMigration a"),
             ("PodCertificateRequest", json!({}), "PodCertificateRequest a"),
         ] {
-            let error = scan(Settings::default(), [V1_37, V1_36], kind, object.clone()).check_losses();
+            let error = scan(DaemonSettings::default(), [V1_37, V1_36], kind, object.clone()).check_losses();
             assert!(error.as_ref().is_err_and(|error| error.to_string().contains(expected)), "{kind}: {error:?}");
             let kept = settings(&DAEMONS, &format!("--feature-gates={all_on}"), Value::Null);
             assert!(scan(kept, [V1_37, V1_36], kind, object.clone()).losses.is_empty(), "{kind}");
-            assert!(scan(Settings::default(), [V1_36, V1_37], kind, object).losses.is_empty(), "{kind}");
+            assert!(scan(DaemonSettings::default(), [V1_36, V1_37], kind, object).losses.is_empty(), "{kind}");
         }
     }
 
@@ -269,7 +269,7 @@ mod tests {
             ("CSIDriver", json!({"spec": {"preventPodSchedulingIfMissing": false}})),
             ("HorizontalPodAutoscaler", json!({"status": {"conditions": [{"observedGeneration": 1}]}})),
         ] {
-            let report = scan(Settings::default(), [V1_37, V1_36], kind, object);
+            let report = scan(DaemonSettings::default(), [V1_37, V1_36], kind, object);
             assert!(report.losses.is_empty() && report.risks.is_empty(), "{report:?}");
         }
     }
@@ -278,7 +278,7 @@ mod tests {
     fn reserved_memory_prevents_going_back() {
         for (policy, count) in [("TieredReservation", 1), ("None", 0)] {
             let settings = settings(&[], "", json!({"memoryReservationPolicy": policy}));
-            assert_eq!(Change::new(settings, V1_37, V1_36).check_kubelet().losses.len(), count);
+            assert_eq!(VersionChange::new(settings, V1_37, V1_36).check_kubelet().losses.len(), count);
         }
     }
 
@@ -303,7 +303,11 @@ mod tests {
         ] {
             let rule = json!({"operations": [operation], "apiGroups": [group], "resources": [resource]});
             let object = json!({"webhooks": [{"name": "w", "rules": [rule]}]});
-            assert_eq!(scan(Settings::default(), [V1_36, V1_37], WEBHOOKS[0], object).risks.len(), count, "{rule}");
+            assert_eq!(
+                scan(DaemonSettings::default(), [V1_36, V1_37], WEBHOOKS[0], object).risks.len(),
+                count,
+                "{rule}"
+            );
         }
         let throttled = settings(&[], "", json!({"memoryThrottlingFactor": 0.9}));
         assert!(scan(throttled, [V1_36, V1_37], "Pod", json!({})).risks().contains("MemoryQoS=false for kubelet"));

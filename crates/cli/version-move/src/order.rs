@@ -9,7 +9,7 @@ use crate::versions::Versions;
 
 /// What the hosts of a cluster run, by node name.
 #[derive(Clone, Debug, Default)]
-pub struct Peers {
+pub struct HostVersions {
     /// `None` for an API server that does not answer.
     pub api_servers: BTreeMap<String, Option<Version>>,
     /// Each Node's `kubeletVersion`. A worker cannot list Nodes, and does not need them.
@@ -17,7 +17,7 @@ pub struct Peers {
 }
 
 #[derive(Debug, PartialEq)]
-pub enum Next {
+pub enum NextSwitch {
     Done,
     Switch(Versions),
     /// These hosts must switch first.
@@ -25,32 +25,32 @@ pub enum Next {
 }
 
 /// Returns a Node's name and `kubeletVersion`.
-pub fn kubelet(node: &Value) -> (String, String) {
+pub fn node_kubelet_version(node: &Value) -> (String, String) {
     let version = node["status"]["nodeInfo"]["kubeletVersion"].as_str().unwrap_or_default();
     (api::meta::name(node).to_owned(), version.to_owned())
 }
 
 /// Returns the part of a version that identifies a build of Coxswain.
-fn build(version: &str) -> Option<&str> {
+fn build_id(version: &str) -> Option<&str> {
     version.split_once("+coxswain").map(|(_, build)| build)
 }
 
 /// Returns the version of a kubelet of ours. A version change ignores other kubelets, such as virtual ones.
 fn emulated(kubelet: &str) -> Option<Version> {
-    build(kubelet).and(kubelet.parse().ok())
+    build_id(kubelet).and(kubelet.parse().ok())
 }
 
-impl Peers {
-    pub fn next(&self, name: &str, is_control_plane: bool, own: Versions, target: Version) -> Next {
+impl HostVersions {
+    pub fn next(&self, name: &str, is_control_plane: bool, own: Versions, target: Version) -> NextSwitch {
         let (done, mut waiting) = (Versions::all(target), Vec::new());
         if own == done {
-            return Next::Done;
+            return NextSwitch::Done;
         }
         if is_control_plane && own.others > target {
-            return Next::Switch(Versions { others: target, ..own });
+            return NextSwitch::Switch(Versions { others: target, ..own });
         }
         if is_control_plane && own.api_server < target {
-            return Next::Switch(Versions { api_server: target, ..own });
+            return NextSwitch::Switch(Versions { api_server: target, ..own });
         }
         if own.others < target {
             waiting.extend(self.api_servers.iter().filter(|(_, at)| **at < Some(target)).map(|(name, _)| name));
@@ -58,7 +58,11 @@ impl Peers {
             waiting.extend(self.kubelets.iter().filter(|(_, at)| emulated(at) > Some(target)).map(|(name, _)| name));
         }
         waiting.retain(|other| *other != name);
-        if waiting.is_empty() { Next::Switch(done) } else { Next::Wait(waiting.into_iter().cloned().collect()) }
+        if waiting.is_empty() {
+            NextSwitch::Switch(done)
+        } else {
+            NextSwitch::Wait(waiting.into_iter().cloned().collect())
+        }
     }
 
     /// Returns the hosts that have a daemon at another version than `target`, control-plane nodes first.
@@ -71,9 +75,9 @@ impl Peers {
     }
 
     /// Returns the hosts that are not known to run the same build as `own`, a program's version.
-    pub fn other_releases(&self, own: &str) -> Vec<String> {
+    pub fn hosts_on_other_builds(&self, own: &str) -> Vec<String> {
         let missing = self.api_servers.keys().filter(|name| !self.kubelets.contains_key(*name));
-        let others = self.kubelets.iter().filter(|(_, at)| build(at).is_some() && build(at) != build(own));
+        let others = self.kubelets.iter().filter(|(_, at)| build_id(at).is_some() && build_id(at) != build_id(own));
         missing.chain(others.map(|(name, _)| name)).cloned().collect()
     }
 }
@@ -86,9 +90,9 @@ mod tests {
 
     const NAMES: [&str; 4] = ["cp-1", "cp-2", "cp-3", "worker"];
 
-    fn observe(hosts: &[Versions; 4]) -> Peers {
+    fn observe(hosts: &[Versions; 4]) -> HostVersions {
         let all = || NAMES.into_iter().map(str::to_owned).zip(hosts);
-        Peers {
+        HostVersions {
             api_servers: all().take(3).map(|(name, at)| (name, Some(at.api_server))).collect(),
             kubelets: all().map(|(name, at)| (name, at.others.git_version())).collect(),
         }
@@ -96,7 +100,9 @@ mod tests {
 
     /// Makes one switch, if the order allows it.
     fn step(hosts: &mut [Versions; 4], host: usize, target: Version) -> bool {
-        let Next::Switch(next) = observe(hosts).next(NAMES[host], host < 3, hosts[host], target) else { return false };
+        let NextSwitch::Switch(next) = observe(hosts).next(NAMES[host], host < 3, hosts[host], target) else {
+            return false;
+        };
         hosts[host] = next;
         true
     }
@@ -130,16 +136,16 @@ mod tests {
     fn an_api_server_that_does_not_answer_is_waited_for() {
         let mut peers = observe(&[Versions::all(V1_37); 4]);
         peers.api_servers.insert("cp-2".into(), None);
-        assert_eq!(peers.next("worker", false, Versions::all(V1_36), V1_37), Next::Wait(vec!["cp-2".into()]));
+        assert_eq!(peers.next("worker", false, Versions::all(V1_36), V1_37), NextSwitch::Wait(vec!["cp-2".into()]));
     }
 
     #[test]
     fn every_host_of_ours_must_run_this_build() {
         let kubelets = [("a", "v1.37.0+coxswain.1.abc"), ("b", "v1.36.0+coxswain"), ("c", "v1.34.1"), ("d", "")];
-        let peers = Peers {
+        let peers = HostVersions {
             api_servers: [("a".to_owned(), None), ("no-node".to_owned(), None)].into(),
             kubelets: kubelets.map(|(name, version)| (name.to_owned(), version.to_owned())).into(),
         };
-        assert_eq!(peers.other_releases("v1.36.0+coxswain.1.abc"), ["no-node", "b"]);
+        assert_eq!(peers.hosts_on_other_builds("v1.36.0+coxswain.1.abc"), ["no-node", "b"]);
     }
 }

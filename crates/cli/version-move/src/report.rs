@@ -13,7 +13,7 @@ pub(crate) type Findings = BTreeMap<String, Vec<String>>;
 
 /// The result of [`crate::VersionChange::check`].
 #[derive(Debug, Default)]
-pub struct Report {
+pub struct VersionChangeReport {
     pub(crate) to: Version,
     /// What the move could break. The user must confirm these findings.
     pub(crate) risks: Findings,
@@ -21,7 +21,7 @@ pub struct Report {
     pub(crate) losses: Findings,
 }
 
-fn render(findings: &Findings) -> String {
+fn render_findings(findings: &Findings) -> String {
     let mut lines = Vec::new();
     for (problem, objects) in findings {
         lines.push(format!("- {problem}:\n"));
@@ -32,10 +32,10 @@ fn render(findings: &Findings) -> String {
     lines.concat()
 }
 
-impl Report {
+impl VersionChangeReport {
     /// Fails with a list of what the move would lose, if there is anything.
     pub fn check_losses(&self) -> anyhow::Result<()> {
-        let list = render(&self.losses);
+        let list = render_findings(&self.losses);
         ensure!(
             list.is_empty(),
             "cannot move to Kubernetes {}, which would lose or break:\n{}",
@@ -50,16 +50,16 @@ impl Report {
         if self.risks.is_empty() {
             return format!("Found nothing that Kubernetes {} could break.\n", self.to);
         }
-        format!("Kubernetes {} could break:\n{}", self.to, render(&self.risks))
+        format!("Kubernetes {} could break:\n{}", self.to, render_findings(&self.risks))
     }
 
     /// Fails if the move would lose data. Prints the risks to stderr, and prompts unless `is_confirmed`.
-    pub fn approve(&self, is_confirmed: bool) -> anyhow::Result<()> {
-        self.confirm(is_confirmed || self.risks.is_empty())
+    pub fn confirm_if_risky(&self, is_confirmed: bool) -> anyhow::Result<()> {
+        self.always_confirm(is_confirmed || self.risks.is_empty())
     }
 
     /// Like [`Self::confirm_if_risky`], but also asks if there are no risks.
-    pub fn confirm(&self, is_confirmed: bool) -> anyhow::Result<()> {
+    pub fn always_confirm(&self, is_confirmed: bool) -> anyhow::Result<()> {
         self.check_losses()?;
         eprint!("{}", self.risks());
         if is_confirmed {

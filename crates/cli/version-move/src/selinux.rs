@@ -9,7 +9,7 @@ use host_setup::rest::each;
 use serde_json::Value;
 
 /// The in-tree volume sources that are translated to CSI, with their driver and the field that identifies a volume.
-const MIGRATED: [(&str, &str, &str); 7] = [
+const CSI_MIGRATED_SOURCES: [(&str, &str, &str); 7] = [
     ("awsElasticBlockStore", "ebs.csi.aws.com", "volumeID"),
     ("azureDisk", "disk.csi.azure.com", "diskURI"),
     ("azureFile", "file.csi.azure.com", "shareName"),
@@ -22,7 +22,7 @@ const MAX_PODS_SHOWN: usize = 3;
 
 /// How a container needs a volume to be mounted.
 #[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
-enum Mount {
+enum SelinuxMount {
     Context(String),
     /// The volume is mounted without an SELinux label. The string says why.
     Plain(&'static str),
@@ -35,7 +35,7 @@ pub struct VolumeSharing {
     /// The volume behind each PVC, by namespace and name.
     claims: BTreeMap<(String, String), String>,
     /// The pods of each volume.
-    users: BTreeMap<String, BTreeMap<Mount, BTreeSet<String>>>,
+    users: BTreeMap<String, BTreeMap<SelinuxMount, BTreeSet<String>>>,
 }
 
 fn text(value: &Value) -> &str {
@@ -48,8 +48,8 @@ impl VolumeSharing {
     }
 
     /// Returns the identity of a volume whose driver supports mount contexts. Two PVs can refer to the same one.
-    fn identify(&self, source: &Value) -> Option<String> {
-        let migrated = MIGRATED.iter().find(|(field, ..)| source[field].is_object());
+    fn volume_identity(&self, source: &Value) -> Option<String> {
+        let migrated = CSI_MIGRATED_SOURCES.iter().find(|(field, ..)| source[field].is_object());
         let csi = (text(&source["csi"]["driver"]), text(&source["csi"]["volumeHandle"]));
         let (driver, handle) = migrated.map_or(csi, |(field, driver, id)| (*driver, text(&source[field][id])));
         (self.drivers.contains(driver) && !handle.is_empty()).then(|| format!("{handle} of {driver}"))
@@ -59,7 +59,7 @@ impl VolumeSharing {
         let (spec, claim) = (&volume["spec"], &volume["spec"]["claimRef"]);
         // ReadWriteOncePod volumes are already mounted with a context in 1.36, so the new version changes nothing.
         let changes = spec["volumeMode"] != "Block" && !each(&spec["accessModes"]).any(|it| it == "ReadWriteOncePod");
-        if let Some(id) = self.identify(spec).filter(|_| changes) {
+        if let Some(id) = self.volume_identity(spec).filter(|_| changes) {
             self.claims.insert((text(&claim["namespace"]).to_owned(), text(&claim["name"]).to_owned()), id);
         }
     }
@@ -75,11 +75,11 @@ impl VolumeSharing {
                 None => volume["ephemeral"].is_object().then(|| format!("{name}-{}", text(&volume["name"]))),
             };
             let bound = claim.and_then(|claim| self.claims.get(&(namespace.to_owned(), claim)).cloned());
-            let Some(id) = bound.or_else(|| self.identify(volume)) else { continue };
+            let Some(id) = bound.or_else(|| self.volume_identity(volume)) else { continue };
             let containers = ["initContainers", "containers", "ephemeralContainers"].map(|list| each(&spec[list]));
             let uses = |container: &&Value| each(&container["volumeMounts"]).any(|it| it["name"] == volume["name"]);
             for container in containers.into_iter().flatten().filter(uses) {
-                let mount = mount(&spec["securityContext"], &container["securityContext"]);
+                let mount = required_mount(&spec["securityContext"], &container["securityContext"]);
                 self.users
                     .entry(id.clone())
                     .or_default()
@@ -92,15 +92,16 @@ impl VolumeSharing {
 
     /// Describes each volume whose users need different mounts.
     pub fn conflicts(&self) -> impl Iterator<Item = String> {
-        let describe = |(mount, pods): (&Mount, &BTreeSet<String>)| {
+        let describe = |(mount, pods): (&SelinuxMount, &BTreeSet<String>)| {
             let more = if pods.len() > MAX_PODS_SHOWN { ", ..." } else { "" };
             let pods = Vec::from_iter(pods.iter().take(MAX_PODS_SHOWN).map(String::as_str)).join(", ");
             match mount {
-                Mount::Context(label) => format!("{pods}{more} ({label})"),
-                Mount::Plain(reason) => format!("{pods}{more} ({reason})"),
+                SelinuxMount::Context(label) => format!("{pods}{more} ({label})"),
+                SelinuxMount::Plain(reason) => format!("{pods}{more} ({reason})"),
             }
         };
-        let has_context = |mounts: &BTreeMap<_, _>| mounts.keys().any(|mount| matches!(mount, Mount::Context(_)));
+        let has_context =
+            |mounts: &BTreeMap<_, _>| mounts.keys().any(|mount| matches!(mount, SelinuxMount::Context(_)));
         let conflicts = self.users.iter().filter(move |(_, mounts)| mounts.len() > 1 && has_context(mounts));
         conflicts.map(move |(id, mounts)| {
             format!("pods {} share volume {id}", Vec::from_iter(mounts.iter().map(describe)).join(" and "))
@@ -109,15 +110,15 @@ impl VolumeSharing {
 }
 
 /// Returns how a container's volumes must be mounted, given the security contexts of the pod and the container.
-fn mount(pod: &Value, container: &Value) -> Mount {
+fn required_mount(pod: &Value, container: &Value) -> SelinuxMount {
     let options = if container["seLinuxOptions"].is_object() { container } else { pod };
     let [user, level] = ["user", "level"].map(|field| text(&options["seLinuxOptions"][field]));
     match level {
-        _ if pod["seLinuxChangePolicy"] == "Recursive" => Mount::Plain("Recursive"),
-        _ if container["privileged"] == true => Mount::Plain("privileged"),
-        "" => Mount::Plain("no SELinux level"),
+        _ if pod["seLinuxChangePolicy"] == "Recursive" => SelinuxMount::Plain("Recursive"),
+        _ if container["privileged"] == true => SelinuxMount::Plain("privileged"),
+        "" => SelinuxMount::Plain("no SELinux level"),
         // A file's label has neither the role nor the type of the process.
-        _ => Mount::Context(format!("{}:{level}", if user.is_empty() { "system_u" } else { user })),
+        _ => SelinuxMount::Context(format!("{}:{level}", if user.is_empty() { "system_u" } else { user })),
     }
 }
 

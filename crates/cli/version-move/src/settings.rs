@@ -13,40 +13,40 @@ use crate::versions::{self, API_SERVER, CONTROLLER_MANAGER, DAEMONS, FLAG, KUBEL
 
 /// What the user has configured for the daemons of one host.
 #[derive(Clone, Debug, Default)]
-pub struct Settings {
+pub struct DaemonSettings {
     arguments: BTreeMap<&'static str, Vec<String>>,
     pub(crate) kubelet: Value,
 }
 
-impl Settings {
+impl DaemonSettings {
     /// `extra_args` returns the user's arguments for a daemon, as `--name=value`. `kubelet` is a `KubeletConfiguration`.
     pub fn new(extra_args: impl Fn(&str) -> Vec<String>, kubelet: Value) -> Self {
         Self { arguments: DAEMONS.into_iter().map(|daemon| (daemon, extra_args(daemon))).collect(), kubelet }
     }
 
-    pub(crate) fn values<'a>(&'a self, daemon: &str, flag: &'a str) -> impl Iterator<Item = &'a str> {
-        versions::values(self.arguments.get(daemon).map_or(&[][..], Vec::as_slice), flag)
+    pub(crate) fn flag_values<'a>(&'a self, daemon: &str, flag: &'a str) -> impl Iterator<Item = &'a str> {
+        versions::flag_values(self.arguments.get(daemon).map_or(&[][..], Vec::as_slice), flag)
     }
 
-    /// Returns a daemon whose user-supplied arguments set [`EMULATION_FLAG`], and that version, which we cannot change.
-    pub fn pinned(&self) -> Option<(&'static str, Version)> {
-        self.all_pinned().next()
+    /// Returns a daemon whose user-supplied arguments set [`FLAG`], and that version, which we cannot change.
+    pub fn first_pinned_daemon(&self) -> Option<(&'static str, Version)> {
+        self.pinned_daemons().next()
     }
 
-    pub(crate) fn all_pinned(&self) -> impl Iterator<Item = (&'static str, Version)> {
+    pub(crate) fn pinned_daemons(&self) -> impl Iterator<Item = (&'static str, Version)> {
         self.arguments.iter().filter_map(|(daemon, arguments)| Some((*daemon, versions::of_arguments(arguments)?)))
     }
 
     /// Fails if [`Self::first_pinned_daemon`] finds a daemon.
     pub fn check_not_pinned(&self) -> anyhow::Result<()> {
-        let Some((daemon, _)) = self.pinned() else { return Ok(()) };
+        let Some((daemon, _)) = self.first_pinned_daemon() else { return Ok(()) };
         anyhow::bail!(
             "cannot change the Kubernetes version while an extra argument of {daemon} sets --{FLAG}: remove it"
         )
     }
 
     fn is_on(&self, daemon: &str, gate: Gate, version: Version) -> bool {
-        let pairs = self.values(daemon, "feature-gates").flat_map(|list| list.split(','));
+        let pairs = self.flag_values(daemon, "feature-gates").flat_map(|list| list.split(','));
         let own = pairs.filter_map(|pair| pair.split_once('=')).filter(|(name, _)| name.trim() == gate.name());
         let configured = self.kubelet["featureGates"][gate.name()].as_bool().filter(|_| daemon == KUBELET);
         let given = own.last().and_then(|(_, value)| gosyntax::boolean(value.trim())).or(configured);
@@ -55,7 +55,7 @@ impl Settings {
 
     /// Returns the directories of static admission manifests that the API server's admission configuration names.
     pub(crate) fn static_manifests(&self) -> anyhow::Result<Vec<String>> {
-        let file = self.values(API_SERVER, "admission-control-config-file").last();
+        let file = self.flag_values(API_SERVER, "admission-control-config-file").last();
         let Some(file) = file.filter(|file| !file.is_empty()).map(Path::new) else { return Ok(Vec::new()) };
         let read = |path: &Path| {
             let parsed = daemon::config::yaml::<Value>(&files::text(path)?);
@@ -91,15 +91,15 @@ pub fn users(gate: Gate) -> &'static [&'static str] {
 
 /// A move between two versions, with the user's settings, which it does not change.
 #[derive(Clone, Debug)]
-pub struct Change {
-    pub(crate) settings: Settings,
+pub struct VersionChange {
+    pub(crate) settings: DaemonSettings,
     pub(crate) from: Version,
     pub(crate) to: Version,
 }
 
-impl Change {
+impl VersionChange {
     /// Describes a change of the Kubernetes version. [`Self::check`] finds its effects.
-    pub fn new(settings: Settings, from: Version, to: Version) -> Self {
+    pub fn new(settings: DaemonSettings, from: Version, to: Version) -> Self {
         Self { settings, from, to }
     }
 
@@ -125,8 +125,8 @@ pub mod tests {
 
     use super::*;
 
-    pub fn settings(daemons: &[&str], argument: &str, kubelet: Value) -> Settings {
-        Settings::new(|daemon| Vec::from_iter(daemons.contains(&daemon).then(|| argument.to_owned())), kubelet)
+    pub fn settings(daemons: &[&str], argument: &str, kubelet: Value) -> DaemonSettings {
+        DaemonSettings::new(|daemon| Vec::from_iter(daemons.contains(&daemon).then(|| argument.to_owned())), kubelet)
     }
 
     #[test]
@@ -134,14 +134,14 @@ pub mod tests {
         let (gate, flag) = (Gate::PodCertificateRequest, "--feature-gates=A=false,PodCertificateRequest=true");
         let kubelet = |is_on: bool| json!({"featureGates": {"PodCertificateRequest": is_on}});
         for (settings, turns_on, turns_off) in [
-            (Settings::default(), true, true),
+            (DaemonSettings::default(), true, true),
             (settings(&[API_SERVER], flag, Value::Null), true, true),
             (settings(&[API_SERVER], flag, kubelet(true)), false, false),
             (settings(&[API_SERVER, KUBELET], flag, kubelet(false)), false, false),
             (settings(&[], flag, kubelet(false)), false, true),
         ] {
-            assert_eq!(Change::new(settings.clone(), V1_36, V1_37).turns_on(gate), turns_on, "{settings:?}");
-            assert_eq!(Change::new(settings.clone(), V1_37, V1_36).turns_off(gate), turns_off, "{settings:?}");
+            assert_eq!(VersionChange::new(settings.clone(), V1_36, V1_37).turns_on(gate), turns_on, "{settings:?}");
+            assert_eq!(VersionChange::new(settings.clone(), V1_37, V1_36).turns_off(gate), turns_off, "{settings:?}");
         }
     }
 

@@ -10,18 +10,18 @@ const PATH: &str = "/api/v1/namespaces/kube-system/configmaps/kubeadm-config";
 const KEY: &str = "ClusterConfiguration";
 
 /// Returns the version that the ConfigMap names. Fails for one that is newer than this release.
-pub fn of(map: &Value) -> anyhow::Result<Version> {
+pub fn configured_version(map: &Value) -> anyhow::Result<Version> {
     let version = version_in(map["data"][KEY].as_str().unwrap_or_default());
     version.map_err(anyhow::Error::msg).context("invalid kubernetesVersion in ConfigMap kube-system/kubeadm-config")
 }
 
 /// Reads the cluster's Kubernetes version from the ConfigMap.
-pub fn fetch(api: &Api) -> anyhow::Result<Version> {
-    of(&api.get(PATH)?)
+pub fn fetch_cluster_version(api: &Api) -> anyhow::Result<Version> {
+    configured_version(&api.get(PATH)?)
 }
 
 /// Returns the ConfigMap's `data` with this version.
-pub fn with(mut data: Value, version: Version) -> Value {
+pub fn data_with_version(mut data: Value, version: Version) -> Value {
     if let Some(Value::String(text)) = data.get_mut(KEY) {
         *text = with_version(text, version);
     }
@@ -30,16 +30,16 @@ pub fn with(mut data: Value, version: Version) -> Value {
 
 /// Replaces documents in the ConfigMap `map`, but keeps its version. Fails if it has changed since it was read.
 pub fn replace_documents(api: &Api, map: &Value, documents: Value) -> anyhow::Result<()> {
-    write(api, map, with(documents, of(map)?))
+    write_config_map(api, map, data_with_version(documents, configured_version(map)?))
 }
 
 /// Sets the cluster's version.
-pub fn store(api: &Api, version: Version) -> anyhow::Result<()> {
+pub fn store_cluster_version(api: &Api, version: Version) -> anyhow::Result<()> {
     let map = api.get(PATH)?;
-    write(api, &map, with(json!({KEY: map["data"][KEY]}), version))
+    write_config_map(api, &map, data_with_version(json!({KEY: map["data"][KEY]}), version))
 }
 
-fn write(api: &Api, map: &Value, data: Value) -> anyhow::Result<()> {
+fn write_config_map(api: &Api, map: &Value, data: Value) -> anyhow::Result<()> {
     if data.as_object().into_iter().flatten().any(|(key, text)| map["data"][key] != *text) {
         api.merge(PATH, &json!({"metadata": {"resourceVersion": map["metadata"]["resourceVersion"]}, "data": data}))?;
     }

@@ -14,37 +14,37 @@ use serde_json::{Value, json};
 
 use crate::versions::{self, DAEMONS, FLAG, Versions};
 
-const CURRENT: &str = "/opt/coxswain/current";
+const CURRENT_RELEASE_DIR: &str = "/opt/coxswain/current";
 /// This file marks an unfinished version switch. It is removed once all daemons have restarted.
-const SWITCHING: &str = "/opt/coxswain/current/switching";
-const RECORD: &str = "host.json";
+const SWITCH_MARKER_FILE: &str = "/opt/coxswain/current/switching";
+const HOST_RECORD_FILE: &str = "host.json";
 /// The last field of `host.json`. It is absent at 1.36, because earlier releases refuse unknown fields.
-const FIELD: &str = "kubernetesVersions";
-const ARGUMENTS: &str = "KUBEADM_ARGS='";
+const VERSIONS_FIELD: &str = "kubernetesVersions";
+const ARGUMENTS_PREFIX: &str = "KUBEADM_ARGS='";
 
-fn record(release: &Path) -> anyhow::Result<(Value, Versions)> {
-    let path = release.join(RECORD);
+fn read_host_record(release: &Path) -> anyhow::Result<(Value, Versions)> {
+    let path = release.join(HOST_RECORD_FILE);
     let corrupt = || format!("{} is corrupt", path.display());
     let record: Value = serde_json::from_str(&files::text(&path)?).with_context(corrupt)?;
-    let versions = record.get(FIELD).cloned().map(serde_json::from_value).transpose().with_context(corrupt)?;
+    let versions = record.get(VERSIONS_FIELD).cloned().map(serde_json::from_value).transpose().with_context(corrupt)?;
     Ok((record, versions.unwrap_or_default()))
 }
 
 /// Replaces kubeadm's flag, which is the first argument, in a unit's `EnvironmentFile`.
 fn with_flag(environment: &str, argument: Option<String>) -> String {
-    let Some((head, arguments)) = environment.rsplit_once(ARGUMENTS) else { return environment.to_owned() };
+    let Some((head, arguments)) = environment.rsplit_once(ARGUMENTS_PREFIX) else { return environment.to_owned() };
     let rest = arguments.split_once(' ').filter(|(first, _)| first.starts_with(&format!("--{FLAG}=")));
     let argument = argument.map(|argument| argument + " ").unwrap_or_default();
-    format!("{head}{ARGUMENTS}{argument}{}", rest.map_or(arguments, |(_, rest)| rest))
+    format!("{head}{ARGUMENTS_PREFIX}{argument}{}", rest.map_or(arguments, |(_, rest)| rest))
 }
 
 /// Returns the files that do not have these versions, with their new contents. `host.json` comes first.
-fn edits(release: &Path, versions: Versions) -> anyhow::Result<Vec<(PathBuf, String)>> {
-    let ((mut record, before), mut all) = (record(release)?, Vec::new());
+fn outdated_files(release: &Path, versions: Versions) -> anyhow::Result<Vec<(PathBuf, String)>> {
+    let ((mut record, before), mut all) = (read_host_record(release)?, Vec::new());
     if let Some(fields) = record.as_object_mut().filter(|_| before != versions) {
-        fields.remove(FIELD);
-        fields.extend((versions != Versions::default()).then(|| (FIELD.to_owned(), json!(versions))));
-        all.push((release.join(RECORD), format!("{record:#}\n")));
+        fields.remove(VERSIONS_FIELD);
+        fields.extend((versions != Versions::default()).then(|| (VERSIONS_FIELD.to_owned(), json!(versions))));
+        all.push((release.join(HOST_RECORD_FILE), format!("{record:#}\n")));
     }
     for daemon in DAEMONS {
         let path = release.join(format!("{daemon}.env"));
@@ -55,25 +55,30 @@ fn edits(release: &Path, versions: Versions) -> anyhow::Result<Vec<(PathBuf, Str
 }
 
 /// Writes the versions into the files of a release, unless it has them.
-pub fn configure(release: &Path, versions: Versions) -> anyhow::Result<()> {
-    edits(release, versions)?.iter().try_for_each(|(path, text)| files::write(path, text, PRIVATE))
+pub fn write_versions(release: &Path, versions: Versions) -> anyhow::Result<()> {
+    outdated_files(release, versions)?.iter().try_for_each(|(path, text)| files::write(path, text, PRIVATE))
 }
 
 /// Returns the versions that this host is configured with.
 pub fn configured() -> anyhow::Result<Versions> {
-    Ok(record(CURRENT.as_ref())?.1)
+    Ok(read_host_record(CURRENT_RELEASE_DIR.as_ref())?.1)
 }
 
 /// Returns the host's daemons that accept `--emulated-version`, and are stopped or run at another version.
-fn pending(versions: Versions) -> Vec<&'static str> {
-    let is_installed = |daemon: &&str| Path::new(CURRENT).join(format!("{daemon}.env")).exists();
+fn daemons_to_restart(versions: Versions) -> Vec<&'static str> {
+    let is_installed = |daemon: &&str| Path::new(CURRENT_RELEASE_DIR).join(format!("{daemon}.env")).exists();
     let version = |daemon| system::arguments(daemon).map(|it| versions::of_arguments(&it).unwrap_or_default());
-    DAEMONS.into_iter().filter(is_installed).filter(|daemon| version(*daemon) != Some(versions.of(daemon))).collect()
+    DAEMONS
+        .into_iter()
+        .filter(is_installed)
+        .filter(|daemon| version(*daemon) != Some(versions.of_daemon(daemon)))
+        .collect()
 }
 
 /// Whether a switch to the configured `versions` has not finished.
 pub fn is_interrupted(versions: Versions) -> bool {
-    Path::new(SWITCHING).exists() || edits(CURRENT.as_ref(), versions).is_ok_and(|edits| !edits.is_empty())
+    Path::new(SWITCH_MARKER_FILE).exists()
+        || outdated_files(CURRENT_RELEASE_DIR.as_ref(), versions).is_ok_and(|edits| !edits.is_empty())
 }
 
 /// Describes this host's versions. The text equals that of a [`Version`] only if all daemons run at that version.
@@ -83,12 +88,12 @@ pub fn host_state() -> String {
 
 /// Configures this host with the versions, and restarts the daemons that do not run with them.
 pub fn switch(versions: Versions, restart: impl FnOnce(&[&'static str]) -> anyhow::Result<()>) -> anyhow::Result<()> {
-    files::write(SWITCHING.as_ref(), "", PRIVATE)?;
-    configure(CURRENT.as_ref(), versions)?;
-    restart(&pending(versions))?;
-    let left = pending(versions).join(", ");
+    files::write(SWITCH_MARKER_FILE.as_ref(), "", PRIVATE)?;
+    write_versions(CURRENT_RELEASE_DIR.as_ref(), versions)?;
+    restart(&daemons_to_restart(versions))?;
+    let left = daemons_to_restart(versions).join(", ");
     ensure!(left.is_empty(), "{left} did not take the version: remove --{FLAG} from /etc/default and systemd drop-ins");
-    files::remove(SWITCHING)
+    files::remove(SWITCH_MARKER_FILE)
 }
 
 /// Fails if an installed release, to which the host is to be rolled back, does not support `version`.

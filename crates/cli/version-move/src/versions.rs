@@ -45,13 +45,13 @@ impl Versions {
         Self { api_server: version, others: version }
     }
 
-    pub(crate) fn of(self, daemon: &str) -> Version {
+    pub(crate) fn of_daemon(self, daemon: &str) -> Version {
         if daemon == API_SERVER { self.api_server } else { self.others }
     }
 
-    /// Returns a daemon's [`EMULATION_FLAG`] argument. At 1.36 there is none, because earlier releases refuse it.
+    /// Returns a daemon's [`FLAG`] argument. At 1.36 there is none, because earlier releases refuse it.
     pub fn argument(self, daemon: &str) -> Option<String> {
-        let version = self.of(daemon);
+        let version = self.of_daemon(daemon);
         (DAEMONS.contains(&daemon) && version != Version::default()).then(|| format!("--{FLAG}={version}"))
     }
 }
@@ -66,7 +66,7 @@ impl std::fmt::Display for Versions {
 }
 
 /// Reads a version as kubeadm accepts it, with any patch release. A label such as `stable-1` names none.
-pub fn named(text: &str) -> Result<Option<Version>, String> {
+pub fn parse_kubeadm_version(text: &str) -> Result<Option<Version>, String> {
     let version = text.trim_start_matches("stable-").trim_start_matches("latest-");
     if matches!(version, "stable" | "latest" | "1") {
         return Ok(None);
@@ -75,13 +75,13 @@ pub fn named(text: &str) -> Result<Option<Version>, String> {
     minor.parse().or_else(|_: String| text.parse()).map(Some)
 }
 
-/// Returns the version that a daemon's arguments select, if they have a valid [`EMULATION_FLAG`].
+/// Returns the version that a daemon's arguments select, if they have a valid [`FLAG`].
 pub fn of_arguments<S: AsRef<str>>(arguments: &[S]) -> Option<Version> {
-    daemon::emulation::parse(values(arguments, FLAG).last()?).ok()
+    daemon::emulation::parse(flag_values(arguments, FLAG).last()?).ok()
 }
 
 /// Returns the values of each `--name=value`.
-pub(crate) fn values<'a, S: AsRef<str>>(arguments: &'a [S], name: &'a str) -> impl Iterator<Item = &'a str> {
+pub(crate) fn flag_values<'a, S: AsRef<str>>(arguments: &'a [S], name: &'a str) -> impl Iterator<Item = &'a str> {
     arguments.iter().filter_map(move |word| word.as_ref().strip_prefix("--")?.strip_prefix(name)?.strip_prefix('='))
 }
 
@@ -100,9 +100,12 @@ mod tests {
             ("stable-1.36", Some(V1_36)),
             ("v1.37.0+coxswain", Some(V1_37)),
         ] {
-            assert_eq!(named(text), Ok(expected));
+            assert_eq!(parse_kubeadm_version(text), Ok(expected));
         }
-        assert!(named("v1.35.0").is_err_and(|error| error.contains("\"v1.35.0\"") && error.contains("1.36 and 1.37")));
+        assert!(
+            parse_kubeadm_version("v1.35.0")
+                .is_err_and(|error| error.contains("\"v1.35.0\"") && error.contains("1.36 and 1.37"))
+        );
     }
 
     #[test]

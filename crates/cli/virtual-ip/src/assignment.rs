@@ -10,12 +10,12 @@ use tokio::sync::watch;
 
 use crate::link::Link;
 use crate::node::{LOG, Node};
-use crate::policy::{Actions, Ingress, Input, Policy, Received, TICK};
+use crate::policy::{IngressHealth, OwnershipPolicy, Received, TICK, TickActions, TickInput};
 
 /// How often the list of peers is read, an address that something else removed is restored, and a failure is retried.
 const REFRESH_TICKS: u32 = 10;
 
-pub struct Assignment<'a> {
+pub struct AddressAssignment<'a> {
     node: &'a dyn Node,
     ip: IpAddr,
     addresses: Addresses,
@@ -26,13 +26,13 @@ pub struct Assignment<'a> {
     link_error: String,
 }
 
-impl<'a> Assignment<'a> {
+impl<'a> AddressAssignment<'a> {
     /// Removes the address, which a process that was killed may have left behind.
     pub async fn new(node: &'a dyn Node, ip: IpAddr) -> anyhow::Result<Self> {
         let (connection, netlink, _) = rtnetlink::new_connection().context("failed to open a netlink socket")?;
         tokio::spawn(connection);
         let new = Self { node, ip, addresses: Addresses::connect()?, netlink, link: None, link_error: String::new() };
-        new.assign(Actions::default()).await?;
+        new.assign(TickActions::default()).await?;
         Ok(new)
     }
 
@@ -40,21 +40,21 @@ impl<'a> Assignment<'a> {
     pub async fn run(
         mut self,
         is_leader: &watch::Sender<bool>,
-        ingress: &watch::Receiver<Ingress>,
+        ingress: &watch::Receiver<IngressHealth>,
         shutdown: &CancellationToken,
     ) -> anyhow::Result<()> {
-        let (mut policy, mut peers, mut before) = (Policy::new(), Vec::new(), (false, false));
+        let (mut policy, mut peers, mut before) = (OwnershipPolicy::new(), Vec::new(), (false, false));
         for tick in (0..REFRESH_TICKS).cycle().take_while(|_| !shutdown.is_cancelled()) {
             if tick == 0 {
                 peers = self.node.peers();
             }
             if tick == 0 && self.link.is_none() {
-                self.link = self.or_close(Link::open(self.node.address()));
+                self.link = self.close_link_on_error(Link::open(self.node.address()));
             }
             let received = self.link.as_ref().map_or(Ok(Received::Nothing), |link| link.receive(self.ip));
-            let input = Input {
+            let input = TickInput {
                 is_leader: *is_leader.borrow(),
-                received: self.or_close(received).unwrap_or(Received::Nothing),
+                received: self.close_link_on_error(received).unwrap_or(Received::Nothing),
                 ingress: *ingress.borrow(),
                 peers: peers.len(),
                 rank: peers.iter().filter(|peer| **peer < self.node.address()).count(),
@@ -72,19 +72,19 @@ impl<'a> Assignment<'a> {
             }
             before = now;
             let probed = self.probe(actions, &peers).await;
-            self.or_close(probed);
+            self.close_link_on_error(probed);
             shutdown.run_until_cancelled(tokio::time::sleep(TICK)).await;
         }
-        self.assign(Actions::default()).await
+        self.assign(TickActions::default()).await
     }
 
-    async fn assign(&self, actions: Actions) -> anyhow::Result<()> {
+    async fn assign(&self, actions: TickActions) -> anyhow::Result<()> {
         let wanted = BTreeSet::from_iter(actions.has_address.then_some(self.ip));
         self.addresses.sync(&wanted, &[self.ip.to_string().parse()?], &[self.node.address()]).await?;
         if actions.announce { self.addresses.announce_again(self.ip).await } else { Ok(()) }
     }
 
-    async fn probe(&self, actions: Actions, peers: &[IpAddr]) -> anyhow::Result<()> {
+    async fn probe(&self, actions: TickActions, peers: &[IpAddr]) -> anyhow::Result<()> {
         let Some(link) = &self.link else { return Ok(()) };
         let mut targets = BTreeSet::from_iter(actions.probe_address.then_some(self.ip));
         if actions.probe_neighbors {
@@ -95,7 +95,7 @@ impl<'a> Assignment<'a> {
     }
 
     /// Closes the link after a failure, and logs each new kind of failure.
-    fn or_close<T>(&mut self, result: anyhow::Result<T>) -> Option<T> {
+    fn close_link_on_error<T>(&mut self, result: anyhow::Result<T>) -> Option<T> {
         if let Err(error) = &result {
             let error = format!("{error:#}");
             if error != self.link_error {

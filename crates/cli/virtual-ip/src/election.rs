@@ -8,7 +8,7 @@ use daemon::CancellationToken;
 use tokio::sync::watch;
 
 use crate::node::{LOG, Node};
-use crate::policy::Ingress;
+use crate::policy::IngressHealth;
 
 const LEASE_DURATION: Duration = Duration::from_secs(6);
 /// This is longer than a leader election in the store, so that one does not cost the node its Lease.
@@ -39,17 +39,17 @@ pub async fn run(
     node: &dyn Node,
     ip: IpAddr,
     is_leader: &watch::Sender<bool>,
-    mut ingress: watch::Receiver<Ingress>,
+    mut ingress: watch::Receiver<IngressHealth>,
     shutdown: &CancellationToken,
 ) {
     while !shutdown.is_cancelled() {
-        if *ingress.borrow() != Ingress::DownButPeerUp {
+        if *ingress.borrow() != IngressHealth::DownButPeerUp {
             let token = shutdown.child_token();
             let withdraw = async {
                 tokio::select! {
                     () = token.cancelled() => {}
-                    () = renewal(node) => {}
-                    _ = ingress.wait_for(|health| *health == Ingress::DownButPeerUp) => {}
+                    () = credentials_changed(node) => {}
+                    _ = ingress.wait_for(|health| *health == IngressHealth::DownButPeerUp) => {}
                 }
                 token.cancel();
             };
@@ -79,7 +79,7 @@ async fn compete(node: &dyn Node, ip: IpAddr, is_leader: &watch::Sender<bool>, t
 }
 
 /// Returns when the credentials change. A client that reloaded them would also fail over to other API servers.
-async fn renewal(node: &dyn Node) {
+async fn credentials_changed(node: &dyn Node) {
     let in_use = node.credentials();
     while node.credentials().is_none_or(|current| Some(current) == in_use) {
         tokio::time::sleep(RENEW_DEADLINE).await;

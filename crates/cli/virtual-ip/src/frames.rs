@@ -21,7 +21,7 @@ const SOLICITED_FLAG: u8 = 0x40;
 const HOP_LIMIT: u8 = 255;
 
 /// Builds the request to which the host with the address `target` responds. Returns `None` if the IP families differ.
-pub fn request(mac: Mac, source: IpAddr, target: IpAddr) -> Option<Vec<u8>> {
+pub fn resolution_request(mac: Mac, source: IpAddr, target: IpAddr) -> Option<Vec<u8>> {
     match (source, target) {
         (IpAddr::V4(source), IpAddr::V4(target)) => Some(arp_request(mac, source, target)),
         (IpAddr::V6(source), IpAddr::V6(target)) => Some(solicitation(mac, source, target)),
@@ -59,7 +59,7 @@ fn checksum(bytes: &[u8]) -> u16 {
 ///
 /// Frames from `own` MAC addresses are ignored: Linux answers for an address on all its interfaces on a link.
 pub fn classify(frame: &[u8], virtual_ip: IpAddr, own: &[Mac]) -> Received {
-    match parse(frame).filter(|_| field(frame, 6).is_some_and(|sender: Mac| !own.contains(&sender))) {
+    match parse_sender(frame).filter(|_| bytes_at(frame, 6).is_some_and(|sender: Mac| !own.contains(&sender))) {
         None => Received::Nothing,
         Some((ip, _)) if ip != virtual_ip => Received::Neighbor,
         Some((_, true)) => Received::Announcement,
@@ -67,20 +67,20 @@ pub fn classify(frame: &[u8], virtual_ip: IpAddr, own: &[Mac]) -> Received {
     }
 }
 
-fn field<const N: usize>(frame: &[u8], offset: u8) -> Option<[u8; N]> {
+fn bytes_at<const N: usize>(frame: &[u8], offset: u8) -> Option<[u8; N]> {
     frame.get(usize::from(offset)..)?.first_chunk().copied()
 }
 
 /// Returns the address that the sender has, and whether the frame is an announcement of it.
-fn parse(frame: &[u8]) -> Option<(IpAddr, bool)> {
-    match u16::from_be_bytes(field(frame, 12)?) {
-        ETHERTYPE_ARP if field::<6>(frame, 14)? == ARP_HEADER => {
-            let (sender, target) = (field::<4>(frame, 28)?, field::<4>(frame, 38)?);
+fn parse_sender(frame: &[u8]) -> Option<(IpAddr, bool)> {
+    match u16::from_be_bytes(bytes_at(frame, 12)?) {
+        ETHERTYPE_ARP if bytes_at::<6>(frame, 14)? == ARP_HEADER => {
+            let (sender, target) = (bytes_at::<4>(frame, 28)?, bytes_at::<4>(frame, 38)?);
             Some((sender.into(), sender == target))
         }
-        ETHERTYPE_IPV6 if field::<2>(frame, NEXT_HEADER_OFFSET)? == [ICMPV6, HOP_LIMIT] => {
-            let [kind, _, _, _, flags] = field::<5>(frame, ICMPV6_TYPE_OFFSET)?;
-            let target = field::<16>(frame, ICMPV6_TYPE_OFFSET + 8)?;
+        ETHERTYPE_IPV6 if bytes_at::<2>(frame, NEXT_HEADER_OFFSET)? == [ICMPV6, HOP_LIMIT] => {
+            let [kind, _, _, _, flags] = bytes_at::<5>(frame, ICMPV6_TYPE_OFFSET)?;
+            let target = bytes_at::<16>(frame, ICMPV6_TYPE_OFFSET + 8)?;
             (kind == ADVERTISEMENT).then(|| (target.into(), flags & SOLICITED_FLAG == 0))
         }
         _ => None,
@@ -102,7 +102,7 @@ mod tests {
     }
 
     fn frame(mac: Mac, source: &str, target: &str) -> Vec<u8> {
-        request(mac, ip(source), ip(target)).expect("one family")
+        resolution_request(mac, ip(source), ip(target)).expect("one family")
     }
 
     fn advertisement(target: &str, flags: u8) -> Vec<u8> {
@@ -142,7 +142,7 @@ mod tests {
     fn a_solicitation_goes_to_the_targets_group_with_a_valid_checksum() {
         let frame = frame(OWN, "fd00::1", "fd00::12:3456");
         assert_eq!(frame[..6], [0x33, 0x33, 0xff, 0x12, 0x34, 0x56]);
-        assert_eq!(field::<16>(&frame, 38).map(IpAddr::from), Some(ip("ff02::1:ff12:3456")));
+        assert_eq!(bytes_at::<16>(&frame, 38).map(IpAddr::from), Some(ip("ff02::1:ff12:3456")));
         assert_eq!(checksum(&[&frame[22..], &[0, 32, 0, ICMPV6]].concat()), 0);
         // The example of RFC 1071.
         assert_eq!(checksum(&[0x00, 0x01, 0xf2, 0x03, 0xf4, 0xf5, 0xf6, 0xf7]), !0xddf2);

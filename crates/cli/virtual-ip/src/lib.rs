@@ -25,10 +25,10 @@ pub use node::Node;
 ///
 /// Notifies systemd once it has removed any address that a killed process left behind.
 pub async fn run(node: &dyn Node, ip: IpAddr, shutdown: &CancellationToken) -> anyhow::Result<()> {
-    let assignment = assignment::Assignment::new(node, ip).await?;
+    let assignment = assignment::AddressAssignment::new(node, ip).await?;
     daemon::notify::ready();
     let is_leader = watch::Sender::new(false);
-    let (set_health, health) = watch::channel(policy::Ingress::Up);
+    let (set_health, health) = watch::channel(policy::IngressHealth::Up);
     let (assigned, (), _) = tokio::join!(
         Box::pin(assignment.run(&is_leader, &health, shutdown)),
         Box::pin(election::run(node, ip, &is_leader, health.clone(), shutdown)),

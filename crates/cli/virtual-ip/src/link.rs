@@ -49,7 +49,7 @@ fn ip_of(entry: &InterfaceAddress) -> Option<IpAddr> {
     v4.or(address.as_sockaddr_in6().map(|v6| v6.ip().into()))
 }
 
-fn link_of(entry: &InterfaceAddress) -> Option<LinkAddr> {
+fn link_layer_address(entry: &InterfaceAddress) -> Option<LinkAddr> {
     entry.address.as_ref()?.as_link_addr().copied()
 }
 
@@ -61,7 +61,7 @@ impl Link {
         let label = &entry.with_context(|| format!("no interface has the node's address {node_ip}"))?.interface_name;
         // An IPv4 address may have a label such as `eth0:1`.
         let name = label.split(':').next().unwrap_or(label);
-        let link = all.iter().filter(|entry| entry.interface_name == name).find_map(link_of);
+        let link = all.iter().filter(|entry| entry.interface_name == name).find_map(link_layer_address);
         let (link, mac) = link
             .filter(|link| link.halen() == size_of::<Mac>())
             .and_then(|link| Some((link, link.addr()?)))
@@ -74,7 +74,7 @@ impl Link {
             socket.attach_filter(&advertisements_only()).context("failed to attach a packet filter")?;
         }
         nix::sys::socket::bind(socket.as_raw_fd(), &link).with_context(|| format!("failed to bind to {name}"))?;
-        let own_macs = all.iter().filter_map(|entry| link_of(entry)?.addr()).collect();
+        let own_macs = all.iter().filter_map(|entry| link_layer_address(entry)?.addr()).collect();
         Ok(Self { socket, index: link.ifindex(), mac, own_macs, node_ip })
     }
 
@@ -93,7 +93,7 @@ impl Link {
 
     /// Asks the host that has `target` to respond.
     pub fn probe(&self, target: IpAddr) -> anyhow::Result<()> {
-        let Some(frame) = frames::request(self.mac, self.node_ip, target) else { return Ok(()) };
+        let Some(frame) = frames::resolution_request(self.mac, self.node_ip, target) else { return Ok(()) };
         self.socket.send(&frame).map(drop).context("failed to send on the node's interface")
     }
 

@@ -9,25 +9,25 @@ use std::time::Duration;
 
 /// The interval of [`OwnershipPolicy::tick`]. Timers count ticks, so a process that was frozen probes before it acts.
 pub const TICK: Duration = Duration::from_millis(200);
-const SECOND: u32 = 5;
+const TICKS_PER_SECOND: u32 = 5;
 /// The leader repeats its announcement, because it can get lost and a network manager can remove the address.
-const ANNOUNCE_PERIOD: u32 = 2 * SECOND;
+const ANNOUNCE_PERIOD: u32 = 2 * TICKS_PER_SECOND;
 /// After this long without an announcement, there may be no leader, so nodes probe the link.
-const LEADER_SILENCE: u32 = 3 * SECOND;
-const PROBE_PERIOD: u32 = SECOND;
-const ISOLATION: u32 = 4 * SECOND;
+const LEADER_TIMEOUT_TICKS: u32 = 3 * TICKS_PER_SECOND;
+const PROBE_PERIOD: u32 = TICKS_PER_SECOND;
+const ISOLATION_TIMEOUT_TICKS: u32 = 4 * TICKS_PER_SECOND;
 /// A standby waits longer than the Lease lasts, so that the address moves only once while the API works.
-const TAKEOVER: u32 = 8 * SECOND;
+const TAKEOVER_DELAY_TICKS: u32 = 8 * TICKS_PER_SECOND;
 /// Separates the standbys' takeovers, so that each hears the announcement of the one before.
-const STAGGER: u32 = 2 * SECOND;
+const TAKEOVER_STAGGER_TICKS: u32 = 2 * TICKS_PER_SECOND;
 /// How long two nodes have the address before one announces it. A leader would have done so by then.
-const CONFLICT_ANNOUNCE: u32 = 3 * SECOND;
+const CONFLICT_ANNOUNCE_TICKS: u32 = 3 * TICKS_PER_SECOND;
 /// After a conflict this long, a node releases the address, because the other host ignores its announcements.
-const CONFLICT_YIELD: u32 = 6 * SECOND;
+const CONFLICT_RELEASE_TICKS: u32 = 6 * TICKS_PER_SECOND;
 
 /// The health of this node's ingress controller, compared with the others.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Ingress {
+pub enum IngressHealth {
     /// It responds, or the cluster has none.
     Up,
     /// It responds, and the one at the virtual IP does not.
@@ -51,10 +51,10 @@ pub enum Received {
 }
 
 #[derive(Clone, Copy, Debug)]
-pub struct Input {
+pub struct TickInput {
     pub is_leader: bool,
     pub received: Received,
-    pub ingress: Ingress,
+    pub ingress: IngressHealth,
     /// The number of other control-plane nodes.
     pub peers: usize,
     /// The number of those that take the address before this node.
@@ -62,7 +62,7 @@ pub struct Input {
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Actions {
+pub struct TickActions {
     /// Whether the interface must have the address.
     pub has_address: bool,
     /// Whether to announce it now.
@@ -74,7 +74,7 @@ pub struct Actions {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum State {
+enum OwnershipState {
     /// Holds the Lease and the address. Becomes `HoldingWithoutLease` without the Lease.
     Leading { ticks: u32 },
     /// Holds only the address. Becomes `Standby` on an announcement, a lasting conflict or isolation.
@@ -84,18 +84,18 @@ enum State {
 }
 
 #[derive(Debug)]
-pub struct Policy {
-    state: State,
+pub struct OwnershipPolicy {
+    state: OwnershipState,
     since_announcement: u32,
     since_holder: u32,
     since_neighbor: u32,
     since_probe: u32,
 }
 
-impl Policy {
+impl OwnershipPolicy {
     pub fn new() -> Self {
         Self {
-            state: State::Standby { unserved: 0 },
+            state: OwnershipState::Standby { unserved: 0 },
             since_announcement: u32::MAX,
             since_holder: u32::MAX,
             since_neighbor: 0,
@@ -103,7 +103,7 @@ impl Policy {
         }
     }
 
-    pub fn tick(&mut self, input: Input) -> Actions {
+    pub fn tick(&mut self, input: TickInput) -> TickActions {
         let age = |ticks: u32, is_reset: bool| if is_reset { 0 } else { ticks.saturating_add(1) };
         self.since_announcement = age(self.since_announcement, input.received == Received::Announcement);
         self.since_holder = age(self.since_holder, input.received >= Received::Holder);
@@ -112,11 +112,11 @@ impl Policy {
         self.since_neighbor = age(self.since_neighbor, is_connected);
         let (state, announce) = self.next(input);
         self.state = state;
-        let is_leaderless = !input.is_leader && self.since_announcement >= LEADER_SILENCE;
+        let is_leaderless = !input.is_leader && self.since_announcement >= LEADER_TIMEOUT_TICKS;
         let probe_address = is_leaderless && self.since_probe >= PROBE_PERIOD - 1;
         self.since_probe = age(self.since_probe, probe_address);
-        Actions {
-            has_address: !matches!(state, State::Standby { .. }),
+        TickActions {
+            has_address: !matches!(state, OwnershipState::Standby { .. }),
             announce,
             probe_address,
             probe_neighbors: probe_address && self.since_neighbor > PROBE_PERIOD,
@@ -124,44 +124,44 @@ impl Policy {
     }
 
     /// Returns the next state, and whether to announce the address.
-    fn next(&self, input: Input) -> (State, bool) {
-        const STANDBY: (State, bool) = (State::Standby { unserved: 0 }, false);
+    fn next(&self, input: TickInput) -> (OwnershipState, bool) {
+        const STANDBY: (OwnershipState, bool) = (OwnershipState::Standby { unserved: 0 }, false);
         match self.state {
-            State::Leading { ticks } if input.is_leader => {
+            OwnershipState::Leading { ticks } if input.is_leader => {
                 let ticks = (ticks + 1) % ANNOUNCE_PERIOD;
-                (State::Leading { ticks }, ticks == 0)
+                (OwnershipState::Leading { ticks }, ticks == 0)
             }
-            _ if input.is_leader => (State::Leading { ticks: 0 }, true),
-            _ if input.received == Received::Announcement || self.since_neighbor >= ISOLATION => STANDBY,
-            State::Leading { .. } => (State::HoldingWithoutLease { conflict: 0 }, false),
-            State::HoldingWithoutLease { conflict }
-                if input.received == Received::Holder && conflict >= CONFLICT_YIELD =>
+            _ if input.is_leader => (OwnershipState::Leading { ticks: 0 }, true),
+            _ if input.received == Received::Announcement || self.since_neighbor >= ISOLATION_TIMEOUT_TICKS => STANDBY,
+            OwnershipState::Leading { .. } => (OwnershipState::HoldingWithoutLease { conflict: 0 }, false),
+            OwnershipState::HoldingWithoutLease { conflict }
+                if input.received == Received::Holder && conflict >= CONFLICT_RELEASE_TICKS =>
             {
                 STANDBY
             }
-            State::HoldingWithoutLease { conflict } => {
+            OwnershipState::HoldingWithoutLease { conflict } => {
                 let is_contested =
                     input.received == Received::Holder || (conflict > 0 && self.since_holder <= 2 * PROBE_PERIOD);
                 let conflict = if is_contested { conflict + 1 } else { 0 };
-                (State::HoldingWithoutLease { conflict }, conflict == CONFLICT_ANNOUNCE)
+                (OwnershipState::HoldingWithoutLease { conflict }, conflict == CONFLICT_ANNOUNCE_TICKS)
             }
-            State::Standby { .. }
-                if input.received == Received::Holder && input.ingress != Ingress::UpButHolderDown =>
+            OwnershipState::Standby { .. }
+                if input.received == Received::Holder && input.ingress != IngressHealth::UpButHolderDown =>
             {
                 STANDBY
             }
-            State::Standby { unserved } if unserved >= takeover_delay(input) => {
-                (State::HoldingWithoutLease { conflict: 0 }, true)
+            OwnershipState::Standby { unserved } if unserved >= takeover_delay(input) => {
+                (OwnershipState::HoldingWithoutLease { conflict: 0 }, true)
             }
-            State::Standby { unserved } => (State::Standby { unserved: unserved + 1 }, false),
+            OwnershipState::Standby { unserved } => (OwnershipState::Standby { unserved: unserved + 1 }, false),
         }
     }
 }
 
 /// Nodes whose ingress controller is down come after all others.
-fn takeover_delay(input: Input) -> u32 {
-    let ahead = input.rank + if input.ingress == Ingress::DownButPeerUp { input.peers + 1 } else { 0 };
-    TAKEOVER.saturating_add(STAGGER.saturating_mul(u32::try_from(ahead).unwrap_or(u32::MAX)))
+fn takeover_delay(input: TickInput) -> u32 {
+    let ahead = input.rank + if input.ingress == IngressHealth::DownButPeerUp { input.peers + 1 } else { 0 };
+    TAKEOVER_DELAY_TICKS.saturating_add(TAKEOVER_STAGGER_TICKS.saturating_mul(u32::try_from(ahead).unwrap_or(u32::MAX)))
 }
 
 #[cfg(test)]

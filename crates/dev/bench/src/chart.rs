@@ -8,11 +8,11 @@ const WIDTH: f64 = 860.0;
 const LABEL_WIDTH: f64 = 330.0;
 const VALUE_WIDTH: f64 = 60.0;
 const BAR_HEIGHT: f64 = 16.0;
-const STEP: f64 = 22.0;
+const ROW_HEIGHT: f64 = 22.0;
 const TOP: f64 = 56.0;
 const BOTTOM: f64 = 34.0;
-const FASTER: &str = "#2a7f62";
-const SLOWER: &str = "#b5483a";
+const FASTER_COLOR: &str = "#2a7f62";
+const SLOWER_COLOR: &str = "#b5483a";
 /// The scale always shows at least a quarter to four times.
 const MIN_DOUBLINGS: f64 = 2.0;
 
@@ -30,7 +30,7 @@ impl Scale {
     }
 
     /// Returns a scale that extends to the left of 1 only as far as a bar does.
-    fn fitted(bars: &[(String, f64)]) -> Scale {
+    fn fitted_to_bars(bars: &[(String, f64)]) -> Scale {
         let furthest =
             |sign: f64, least| bars.iter().map(|(_, ratio)| sign * ratio.log2()).fold(least, f64::max).ceil();
         Scale { doublings_left: furthest(-1.0, 0.0), doublings_right: furthest(1.0, MIN_DOUBLINGS) }
@@ -64,8 +64,8 @@ fn label(row: &Row) -> String {
 }
 
 /// Draws one bar for each label and ratio.
-pub fn ratios(title: &str, bars: &[(String, f64)]) -> String {
-    draw(&escaped(title), &Scale::fitted(bars), bars)
+pub fn ratio_chart(title: &str, bars: &[(String, f64)]) -> String {
+    draw(&escaped(title), &Scale::fitted_to_bars(bars), bars)
 }
 
 fn escaped(text: &str) -> String {
@@ -73,7 +73,7 @@ fn escaped(text: &str) -> String {
 }
 
 fn draw(title: &str, scale: &Scale, bars: &[(String, f64)]) -> String {
-    let bottom = TOP + bars.len() as f64 * STEP;
+    let bottom = TOP + bars.len() as f64 * ROW_HEIGHT;
     let mut svg = format!(
         "<svg xmlns=\"http://www.w3.org/2000/svg\" width=\"{WIDTH}\" height=\"{height}\" \
          font-family=\"sans-serif\" font-size=\"12\">\n\
@@ -85,7 +85,7 @@ fn draw(title: &str, scale: &Scale, bars: &[(String, f64)]) -> String {
         axis(&mut svg, scale.x(mark), mark, bottom);
     }
     for (n, (label, ratio)) in bars.iter().enumerate() {
-        bar(&mut svg, scale, label, *ratio, TOP + n as f64 * STEP);
+        bar(&mut svg, scale, label, *ratio, TOP + n as f64 * ROW_HEIGHT);
     }
     svg.push_str("</svg>\n");
     svg
@@ -103,7 +103,7 @@ fn axis(svg: &mut String, x: f64, mark: f64, bottom: f64) {
 fn bar(svg: &mut String, scale: &Scale, label: &str, ratio: f64, y: f64) {
     let (even, end) = (scale.x(1.0), scale.x(ratio));
     let (x, width) = (even.min(end), (end - even).abs().max(1.0));
-    let fill = if ratio >= 1.0 { FASTER } else { SLOWER };
+    let fill = if ratio >= 1.0 { FASTER_COLOR } else { SLOWER_COLOR };
     let base = y + 12.0;
     let label = escaped(label);
     let value = even.max(end) + 6.0;
@@ -125,7 +125,7 @@ mod tests {
 
     #[test]
     fn a_fitted_scale_makes_room_for_losses() {
-        let ticks = |ratio| Vec::from_iter(Scale::fitted(&[(String::new(), ratio)]).ticks());
+        let ticks = |ratio| Vec::from_iter(Scale::fitted_to_bars(&[(String::new(), ratio)]).ticks());
         assert_eq!(ticks(5.0), [1.0, 2.0, 4.0, 8.0]);
         assert_eq!(ticks(0.9), [0.5, 1.0, 2.0, 4.0]);
     }
@@ -142,7 +142,7 @@ mod tests {
     #[test]
     fn every_row_is_a_bar_of_its_colour() {
         let svg = svg(&[row(3.0, 1.0), row(1.0, 3.0), row(2.0, 1.0)]);
-        assert_eq!((svg.matches(FASTER).count(), svg.matches(SLOWER).count()), (2, 1));
+        assert_eq!((svg.matches(FASTER_COLOR).count(), svg.matches(SLOWER_COLOR).count()), (2, 1));
         assert!(svg.contains("put, 100 clients, 1 member<") && svg.contains(">3.00<") && svg.contains(">0.33<"));
         assert_eq!(svg.matches("<text").count(), svg.matches("</text>").count());
     }

@@ -21,22 +21,22 @@ const QUOTA_BYTES: u64 = 8 << 30;
 
 /// One of the two stores that are compared.
 #[derive(Debug, Clone)]
-pub struct Program {
+pub struct StoreBinary {
     pub name: &'static str,
     pub binary: PathBuf,
     /// Whether it accepts the flags for a multi-member cluster.
     pub forms_clusters: bool,
 }
 
-impl Program {
+impl StoreBinary {
     /// Reads the binary's `--help` to find out which flags it accepts.
-    pub fn examine(name: &'static str, binary: &Path) -> Result<Program> {
+    pub fn from_help_output(name: &'static str, binary: &Path) -> Result<StoreBinary> {
         let output = Command::new(binary).arg("--help").output();
         let output = output.with_context(|| format!("cannot start {}", binary.display()))?;
         // etcd prints its help to stderr.
         let help = [output.stdout, output.stderr].concat();
         let forms_clusters = String::from_utf8_lossy(&help).contains("--listen-peer-urls");
-        Ok(Program { name, binary: binary.to_owned(), forms_clusters })
+        Ok(StoreBinary { name, binary: binary.to_owned(), forms_clusters })
     }
 
     /// Returns the first line of its output that has the version.
@@ -52,7 +52,7 @@ pub struct Cluster {
     pub addresses: Vec<SocketAddr>,
     tls: Option<Certificates>,
     members: Vec<Process>,
-    program: Program,
+    program: StoreBinary,
     layout: Vec<Member>,
     /// Declared last, so that it is removed after the processes have exited.
     dir: tempfile::TempDir,
@@ -68,7 +68,7 @@ struct Member {
 impl Cluster {
     /// Starts a new cluster with its data below `parent` and waits until every member serves.
     pub async fn start(
-        program: &Program,
+        program: &StoreBinary,
         members: usize,
         parent: &Path,
         tls: Option<&Certificates>,
@@ -95,7 +95,7 @@ impl Cluster {
             self.members.push(Process::start(command, &self.dir.path().join(format!("{}.log", member.name)))?);
         }
         let failed = format!("{} with {} members does not come up", self.program.name, self.layout.len());
-        self.wait().await.context(failed)
+        self.wait_until_serving().await.context(failed)
     }
 
     /// Sends SIGKILL to every member, and restarts them on the same data.
@@ -109,10 +109,10 @@ impl Cluster {
         disk_bytes(self.dir.path())
     }
 
-    async fn wait(&mut self) -> Result<()> {
+    async fn wait_until_serving(&mut self) -> Result<()> {
         let deadline = Instant::now() + START_DEADLINE;
         for n in 0..self.members.len() {
-            while let Err(error) = serves(self.addresses[n], self.tls.as_ref()).await {
+            while let Err(error) = check_serving(self.addresses[n], self.tls.as_ref()).await {
                 self.members[n].check_running()?;
                 if Instant::now() > deadline {
                     return Err(
@@ -127,7 +127,7 @@ impl Cluster {
 
     /// Connects the clients. The leader's address comes first, because with fewer clients than members the result would
     /// otherwise depend on the election.
-    pub async fn environment(&self, clients: usize) -> Result<Environment> {
+    pub async fn connect_clients(&self, clients: usize) -> Result<Environment> {
         let tls = self.tls.as_ref().map(|t| t.client.clone());
         let mut addresses = self.addresses.clone();
         for n in 0..addresses.len() {
@@ -142,7 +142,7 @@ impl Cluster {
 
     /// Returns the combined resource usage of the members.
     pub fn usage(&self) -> Result<Usage> {
-        self.members.iter().try_fold(Usage::default(), |sum, member| Ok(sum.plus(member.usage()?)))
+        self.members.iter().try_fold(Usage::default(), |sum, member| Ok(sum.combined_with(member.usage()?)))
     }
 }
 
@@ -160,14 +160,14 @@ fn disk_bytes(dir: &Path) -> Result<u64> {
 }
 
 /// Succeeds if a linearizable read does, which shows that there is a leader.
-pub async fn serves(address: SocketAddr, tls: Option<&Certificates>) -> Result<()> {
+pub async fn check_serving(address: SocketAddr, tls: Option<&Certificates>) -> Result<()> {
     let environment = Environment::open(&[address], tls.map(|t| t.client.clone()), 1).await?;
     let range = RangeRequest { key: "/".into(), ..RangeRequest::default() };
     tokio::time::timeout(START_DEADLINE, environment.connection(0).range(&range)).await??;
     Ok(())
 }
 
-fn command(program: &Program, member: &Member, all: &[Member], dir: &Path, tls: Option<&Certificates>) -> Command {
+fn command(program: &StoreBinary, member: &Member, all: &[Member], dir: &Path, tls: Option<&Certificates>) -> Command {
     let scheme = if tls.is_some() { "https" } else { "http" };
     let client = format!("{scheme}://{}", member.client);
     let peer = format!("http://{}", member.peer);

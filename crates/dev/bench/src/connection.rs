@@ -22,11 +22,11 @@ use tokio_util::io::poll_read_buf;
 use crate::http2::Session;
 
 /// The prefix of a gRPC message: the compression flag and the length.
-const PREFIX: usize = 5;
+const MESSAGE_PREFIX_BYTES: usize = 5;
 const READ_BYTES: usize = 64 << 10;
 
 #[derive(Clone)]
-pub struct Connection(Arc<Shared>);
+pub struct Connection(Arc<SharedSession>);
 
 impl std::fmt::Debug for Connection {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
@@ -34,7 +34,7 @@ impl std::fmt::Debug for Connection {
     }
 }
 
-struct Shared {
+struct SharedSession {
     session: Mutex<Session>,
     /// Woken when there is something to write.
     driver: AtomicWaker,
@@ -48,17 +48,17 @@ impl Connection {
         let stream = TcpStream::connect(address).await.with_context(connecting)?;
         stream.set_nodelay(true)?;
         match tls {
-            None => Ok(Connection::begin(stream, "http")),
+            None => Ok(Connection::spawn_driver(stream, "http")),
             Some(tls) => {
                 let name = ServerName::try_from("localhost").expect("a valid name");
                 let stream = TlsConnector::from(tls).connect(name, stream).await.with_context(connecting)?;
-                Ok(Connection::begin(stream, "https"))
+                Ok(Connection::spawn_driver(stream, "https"))
             }
         }
     }
 
-    fn begin(stream: impl AsyncRead + AsyncWrite + Unpin + Send + 'static, scheme: &'static str) -> Connection {
-        let shared = Arc::new(Shared {
+    fn spawn_driver(stream: impl AsyncRead + AsyncWrite + Unpin + Send + 'static, scheme: &'static str) -> Connection {
+        let shared = Arc::new(SharedSession {
             session: Mutex::new(Session::new(scheme)),
             driver: AtomicWaker::new(),
             failed: OnceLock::new(),
@@ -76,7 +76,7 @@ impl Connection {
             let waiting = {
                 let mut session = driver.shared.session();
                 let _ = driver.shared.failed.set(format!("{error:#}"));
-                session.waiting()
+                session.take_wakers()
             };
             waiting.into_iter().for_each(|waker| waker.wake());
         });
@@ -86,12 +86,13 @@ impl Connection {
     /// Makes a unary call. `path` is `/package.Service/Method`.
     pub async fn unary<A: Message + Default>(&self, path: &'static str, request: &impl Message) -> Result<A> {
         let mut call = Call::<A>::of(self, path);
-        call.put(request, true);
+        call.send_message(request, true);
         let shared = &self.0;
         poll_fn(|task| call.poll_ended(&mut shared.session(), task)).await.context(path)?;
         let mut session = shared.session();
-        let response = call.take(&mut session)?.with_context(|| format!("{path} was refused: see the server's log"))?;
-        ensure!(call.take(&mut session)?.is_none(), "{path} returned more than one response");
+        let response =
+            call.take_response(&mut session)?.with_context(|| format!("{path} was refused: see the server's log"))?;
+        ensure!(call.take_response(&mut session)?.is_none(), "{path} returned more than one response");
         drop(session);
         Ok(response)
     }
@@ -102,7 +103,7 @@ impl Connection {
     }
 }
 
-impl Shared {
+impl SharedSession {
     fn session(&self) -> MutexGuard<'_, Session> {
         self.session.lock().expect("nobody panics holding it")
     }
@@ -111,7 +112,7 @@ impl Shared {
 /// Moves bytes between a session and its socket.
 struct Driver<S> {
     stream: S,
-    shared: Arc<Shared>,
+    shared: Arc<SharedSession>,
     read: BytesMut,
     writing: BytesMut,
     /// Several clients just got responses, so the driver yields and writes their next requests together.
@@ -173,10 +174,10 @@ impl<A: Message + Default> Call<A> {
     }
 
     pub fn send(&mut self, request: &impl Message) {
-        self.put(request, false);
+        self.send_message(request, false);
     }
 
-    fn put(&mut self, request: &impl Message, end: bool) {
+    fn send_message(&mut self, request: &impl Message, end: bool) {
         let frame = frame(request);
         self.connection.0.session().send(self.id, &frame, end);
         self.connection.0.driver.wake();
@@ -186,7 +187,7 @@ impl<A: Message + Default> Call<A> {
     pub async fn message(&mut self) -> Result<Option<A>> {
         poll_fn(|task| {
             let mut session = self.connection.0.session();
-            if let Some(message) = self.take(&mut session)? {
+            if let Some(message) = self.take_response(&mut session)? {
                 return Poll::Ready(Ok(Some(message)));
             }
             self.poll_ended(&mut session, task).map_ok(|()| None)
@@ -195,8 +196,8 @@ impl<A: Message + Default> Call<A> {
     }
 
     /// Takes one complete message from the received bytes.
-    fn take(&self, session: &mut Session) -> Result<Option<A>> {
-        let (buffer, ..) = session.call(self.id).context("the gRPC call is already closed")?;
+    fn take_response(&self, session: &mut Session) -> Result<Option<A>> {
+        let (buffer, ..) = session.call_state(self.id).context("the gRPC call is already closed")?;
         take_message(buffer)
     }
 
@@ -204,7 +205,7 @@ impl<A: Message + Default> Call<A> {
         if let Some(why) = self.connection.0.failed.get() {
             return Poll::Ready(Err(anyhow!("{why}")));
         }
-        match session.call(self.id) {
+        match session.call_state(self.id) {
             Some((_, _, Some(code))) => Poll::Ready(Err(anyhow!("the server has reset the call: code {code}"))),
             Some((_, false, None)) => {
                 session.register_waker(self.id, task.waker());
@@ -223,7 +224,7 @@ impl<A> Drop for Call<A> {
 
 fn frame(message: &impl Message) -> BytesMut {
     let length = message.encoded_len();
-    let mut frame = BytesMut::with_capacity(PREFIX + length);
+    let mut frame = BytesMut::with_capacity(MESSAGE_PREFIX_BYTES + length);
     frame.put_u8(0);
     frame.put_u32(u32::try_from(length).expect("a request is small"));
     message.encode(&mut frame).expect("there is room");
@@ -231,14 +232,14 @@ fn frame(message: &impl Message) -> BytesMut {
 }
 
 fn take_message<A: Message + Default>(buffer: &mut BytesMut) -> Result<Option<A>> {
-    let Some(prefix) = buffer.first_chunk::<PREFIX>() else { return Ok(None) };
+    let Some(prefix) = buffer.first_chunk::<MESSAGE_PREFIX_BYTES>() else { return Ok(None) };
     ensure!(prefix[0] == 0, "compressed responses are not supported");
     let length = (&prefix[1..]).get_u32() as usize;
-    if buffer.len() < PREFIX + length {
+    if buffer.len() < MESSAGE_PREFIX_BYTES + length {
         return Ok(None);
     }
-    let mut message = buffer.split_to(PREFIX + length);
-    message.advance(PREFIX);
+    let mut message = buffer.split_to(MESSAGE_PREFIX_BYTES + length);
+    message.advance(MESSAGE_PREFIX_BYTES);
     Ok(Some(A::decode(message.freeze())?))
 }
 

@@ -12,15 +12,15 @@ const SYNCS: usize = 100;
 const BYTES: usize = 4_096;
 
 #[derive(Debug, Clone, Copy)]
-pub struct Disk {
+pub struct DiskLatency {
     /// The median time of an append of 4 KiB and fdatasync.
     pub sync: Duration,
     /// Whether the file system is in memory. Syncs are then free, and a comparison says little.
     pub in_memory: bool,
 }
 
-impl Disk {
-    pub fn probe(dir: &Path) -> Result<Disk> {
+impl DiskLatency {
+    pub fn probe(dir: &Path) -> Result<DiskLatency> {
         let path = dir.join("probe");
         let mut file = File::create(&path).with_context(|| format!("cannot create {}", path.display()))?;
         let mut times = Vec::with_capacity(SYNCS);
@@ -32,6 +32,6 @@ impl Disk {
         }
         std::fs::remove_file(&path)?;
         times.sort_unstable();
-        Ok(Disk { sync: times[SYNCS / 2], in_memory: statfs(dir)?.filesystem_type() == TMPFS_MAGIC })
+        Ok(DiskLatency { sync: times[SYNCS / 2], in_memory: statfs(dir)?.filesystem_type() == TMPFS_MAGIC })
     }
 }

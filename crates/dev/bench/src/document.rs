@@ -3,23 +3,23 @@
 use std::fmt::Write;
 use std::path::Path;
 
-use crate::disk::Disk;
+use crate::disk::DiskLatency;
 use crate::environment::CLIENTS_PER_CONNECTION;
 use crate::flags::Flags;
-use crate::report::{HEAD, Row};
+use crate::report::{COLUMN_HEADERS, Row};
 
 /// The machine and the versions that were measured.
 #[derive(Debug)]
-pub struct Setup {
+pub struct BenchmarkSetup {
     pub ours: String,
     pub peer: String,
     pub cores: usize,
     pub kernel: String,
-    pub disk: Disk,
+    pub disk: DiskLatency,
     pub date: String,
 }
 
-impl Setup {
+impl BenchmarkSetup {
     pub fn lines(&self, flags: &Flags) -> Vec<String> {
         let transport = if flags.tls { "TLS with client certificates" } else { "plaintext" };
         let mut lines = vec![
@@ -48,7 +48,7 @@ impl Setup {
     }
 }
 
-pub fn markdown(setup: &Setup, flags: &Flags, rows: &[Row], chart: &Path) -> String {
+pub fn markdown(setup: &BenchmarkSetup, flags: &Flags, rows: &[Row], chart: &Path) -> String {
     let chart = chart.file_name().unwrap_or_default().to_string_lossy();
     let mut text = format!(
         "# kube-store and etcd side by side\n\n\
@@ -59,8 +59,8 @@ pub fn markdown(setup: &Setup, flags: &Flags, rows: &[Row], chart: &Path) -> Str
     for line in setup.lines(flags) {
         let _ = writeln!(text, "- {line}");
     }
-    let _ = writeln!(text, "\nPairs are kube-store / etcd.\n\n| {} |", HEAD.join(" | "));
-    let _ = writeln!(text, "|{}", "---|".repeat(HEAD.len()));
+    let _ = writeln!(text, "\nPairs are kube-store / etcd.\n\n| {} |", COLUMN_HEADERS.join(" | "));
+    let _ = writeln!(text, "|{}", "---|".repeat(COLUMN_HEADERS.len()));
     for row in rows {
         let _ = writeln!(text, "| {} |", row.cells().join(" | "));
     }
@@ -102,12 +102,12 @@ mod tests {
 
     #[test]
     fn the_page_has_a_line_per_row_and_says_what_they_are() {
-        let setup = Setup {
+        let setup = BenchmarkSetup {
             ours: "kube-store 1".to_owned(),
             peer: "etcd 2".to_owned(),
             cores: 2,
             kernel: "6".to_owned(),
-            disk: Disk { sync: Duration::from_micros(250), in_memory: false },
+            disk: DiskLatency { sync: Duration::from_micros(250), in_memory: false },
             date: "2026-01-01".to_owned(),
         };
         let flags = Flags::parse_from(["store-bench", "--ours=a", "--rounds=3", "--seconds=2", "--clients=100"]);

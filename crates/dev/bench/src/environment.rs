@@ -25,7 +25,7 @@ pub struct Environment {
 impl Environment {
     /// Connections for this many clients, spread evenly over the members.
     pub async fn open(addresses: &[SocketAddr], tls: Option<Arc<ClientConfig>>, clients: usize) -> Result<Environment> {
-        let count = connections(clients, addresses.len());
+        let count = connection_count(clients, addresses.len());
         let opening = (0..count).map(|n| Connection::open(addresses[n % addresses.len()], tls.clone()));
         let opened: Vec<Connection> = stream::iter(opening).buffered(CONCURRENCY).try_collect().await?;
         Ok(Environment { connections: opened.into() })
@@ -49,7 +49,7 @@ impl Environment {
 }
 
 /// Returns one connection per [`CLIENTS_PER_CONNECTION`], and at least one per member if there are enough clients.
-pub fn connections(clients: usize, members: usize) -> usize {
+pub fn connection_count(clients: usize, members: usize) -> usize {
     clients.div_ceil(CLIENTS_PER_CONNECTION).max(members.min(clients))
 }
 
@@ -60,7 +60,7 @@ mod tests {
     #[test]
     fn connections_are_shared() {
         for (clients, members, expected) in [(1, 1, 1), (1, 3, 1), (5, 3, 3), (100, 1, 10), (1000, 3, 100)] {
-            assert_eq!(connections(clients, members), expected, "{clients} clients, {members} members");
+            assert_eq!(connection_count(clients, members), expected, "{clients} clients, {members} members");
         }
     }
 }

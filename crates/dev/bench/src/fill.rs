@@ -10,10 +10,10 @@ use futures::{StreamExt, TryStreamExt, stream};
 use serde::Serialize;
 use tokio::time::Instant;
 
-use crate::cluster::{Cluster, Program};
+use crate::cluster::{Cluster, StoreBinary};
 use crate::connection::Connection;
 use crate::environment::{CONCURRENCY, Environment};
-use crate::flags::{Flags, Load};
+use crate::flags::{FillSize, Flags};
 use crate::pb::etcdserverpb::{CompactionRequest, DeleteRangeRequest, PutRequest, RequestOp, TxnRequest, request_op};
 use crate::workloads::value;
 
@@ -28,7 +28,7 @@ const TIMEOUT: Duration = Duration::from_secs(120);
 
 /// The measurements of one store after a stage.
 #[derive(Debug, Serialize)]
-pub struct Stage {
+pub struct StageResult {
     side: &'static str,
     stage: &'static str,
     keys: usize,
@@ -39,24 +39,24 @@ pub struct Stage {
     disk_mib: f64,
 }
 
-const HEAD: &str = "side        stage          seconds  peak MiB  memory MiB  disk MiB";
+const TABLE_HEADER: &str = "side        stage          seconds  peak MiB  memory MiB  disk MiB";
 
-impl Stage {
+impl StageResult {
     fn line(&self) -> String {
-        let Stage { side, stage, seconds, peak_memory_mib: peak, memory_mib: memory, disk_mib: disk, .. } = self;
+        let StageResult { side, stage, seconds, peak_memory_mib: peak, memory_mib: memory, disk_mib: disk, .. } = self;
         format!("{side:<11} {stage:<12} {seconds:>9.2} {peak:>9.0} {memory:>11.0} {disk:>9.0}")
     }
 }
 
 /// Measures the stores one after the other, so that they do not compete for memory.
-pub async fn run(flags: &Flags, load: Load, dir: &Path, print: impl Fn(&str)) -> Result<()> {
+pub async fn run(flags: &Flags, load: FillSize, dir: &Path, print: impl Fn(&str)) -> Result<()> {
     print(&format!("{} keys of {} B, one member", load.keys, load.value_bytes));
-    print(HEAD);
+    print(TABLE_HEADER);
     let mut stages = Vec::new();
     for (name, binary) in [("kube-store", &flags.ours), ("etcd", &flags.peer)] {
-        let program = Program::examine(name, binary)?;
+        let program = StoreBinary::from_help_output(name, binary)?;
         let cluster = Cluster::start(&program, 1, dir, None).await?;
-        let mut side = Side { name, cluster, load };
+        let mut side = MeasuredStore { name, cluster, load };
         for stage in [side.fill().await, side.restart().await, side.delete_most().await] {
             let stage = stage.with_context(|| name.to_owned())?;
             print(&stage.line());
@@ -69,15 +69,15 @@ pub async fn run(flags: &Flags, load: Load, dir: &Path, print: impl Fn(&str)) ->
     Ok(())
 }
 
-struct Side {
+struct MeasuredStore {
     name: &'static str,
     cluster: Cluster,
-    load: Load,
+    load: FillSize,
 }
 
-impl Side {
-    async fn fill(&mut self) -> Result<Stage> {
-        let (environment, start) = (self.cluster.environment(CONCURRENCY).await?, Instant::now());
+impl MeasuredStore {
+    async fn fill(&mut self) -> Result<StageResult> {
+        let (environment, start) = (self.cluster.connect_clients(CONCURRENCY).await?, Instant::now());
         let value = value(self.load.value_bytes);
         let put = |n: usize| {
             let put = PutRequest { key: key(n), value: value.clone(), ..PutRequest::default() };
@@ -90,15 +90,15 @@ impl Side {
     }
 
     /// Kills and restarts the store.
-    async fn restart(&mut self) -> Result<Stage> {
+    async fn restart(&mut self) -> Result<StageResult> {
         let start = Instant::now();
         self.cluster.kill_and_start().await?;
         let seconds = start.elapsed();
         self.measure("restarted", seconds).await
     }
 
-    async fn delete_most(&mut self) -> Result<Stage> {
-        let (environment, start) = (self.cluster.environment(CONCURRENCY).await?, Instant::now());
+    async fn delete_most(&mut self) -> Result<StageResult> {
+        let (environment, start) = (self.cluster.connect_clients(CONCURRENCY).await?, Instant::now());
         let deleted = (0..self.load.keys).filter(|n| n % KEEP_ONE_IN != 0);
         let delete = |n: usize| {
             request_op::Request::RequestDeleteRange(DeleteRangeRequest { key: key(n), ..DeleteRangeRequest::default() })
@@ -110,7 +110,7 @@ impl Side {
     }
 
     /// Measures memory and disk use, once background work has finished.
-    async fn measure(&self, stage: &'static str, took: Duration) -> Result<Stage> {
+    async fn measure(&self, stage: &'static str, took: Duration) -> Result<StageResult> {
         let deadline = Instant::now() + TIMEOUT;
         let (mut disk, mut since) = (self.cluster.disk_bytes()?, Instant::now());
         while since.elapsed() < STABLE_TIME && Instant::now() < deadline {
@@ -122,7 +122,7 @@ impl Side {
         }
         let usage = self.cluster.usage()?;
         let mib = |bytes: u64| bytes as f64 / f64::from(1 << 20);
-        Ok(Stage {
+        Ok(StageResult {
             side: self.name,
             stage,
             keys: self.load.keys,

@@ -6,11 +6,11 @@ use std::time::Duration;
 use anyhow::{Result, ensure};
 use clap::Parser;
 
-use crate::workloads::{self, Kind};
+use crate::workloads::{self, NamedWorkload};
 
 /// The number and size of the keys that the fill benchmark writes.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct Load {
+pub(crate) struct FillSize {
     pub keys: usize,
     pub value_bytes: usize,
 }
@@ -52,7 +52,7 @@ pub struct Flags {
 
     /// The benchmarks that `--only` selects. `validate` sets them.
     #[arg(skip)]
-    pub(crate) kinds: Vec<&'static Kind>,
+    pub(crate) kinds: Vec<&'static NamedWorkload>,
     /// Run only the fill benchmark: write this many keys to one member of each store, restart it, delete most keys
     #[arg(long, value_name = "N")]
     keys: Option<usize>,
@@ -68,8 +68,8 @@ pub struct Flags {
 }
 
 impl Flags {
-    pub(crate) fn fill(&self) -> Option<Load> {
-        self.keys.map(|keys| Load { keys, value_bytes: self.value_bytes })
+    pub(crate) fn fill_size(&self) -> Option<FillSize> {
+        self.keys.map(|keys| FillSize { keys, value_bytes: self.value_bytes })
     }
 
     pub(crate) fn window(&self) -> Duration {
@@ -90,7 +90,7 @@ impl Flags {
         ensure!((1..=1_000_000).contains(&self.value_bytes), "--value-bytes must be between 1 and 1000000");
         let chart_is_svg = self.chart.as_ref().is_none_or(|file| file.extension().is_some_and(|e| e == "svg"));
         ensure!(chart_is_svg, "--chart must name a file that ends in .svg");
-        self.kinds = workloads::named(&self.only)?;
+        self.kinds = workloads::workloads_named(&self.only)?;
         self.passes = self.passes.min(self.rounds);
         Ok(self)
     }

@@ -9,7 +9,7 @@ const LEFT: f64 = 70.0;
 /// The right margin, which holds the names of the lines.
 const RIGHT: f64 = 170.0;
 const TOP: f64 = 50.0;
-const BOTTOM: f64 = 46.0;
+const BOTTOM_MARGIN: f64 = 46.0;
 const NAME_HEIGHT: f64 = 15.0;
 const COLOURS: [&str; 10] =
     ["#2a7f62", "#b5483a", "#34568b", "#c28f2c", "#7b4f9d", "#1b9aaa", "#8a5a44", "#d1495b", "#5b7553", "#444444"];
@@ -42,21 +42,21 @@ struct Plot {
 }
 
 impl Plot {
-    fn at(&self, objects: f64, cost: f64) -> (f64, f64) {
+    fn coordinates(&self, objects: f64, cost: f64) -> (f64, f64) {
         let x = LEFT + self.objects.fraction(objects) * (WIDTH - LEFT - RIGHT);
-        (x, HEIGHT - BOTTOM - self.cost.fraction(cost) * (HEIGHT - TOP - BOTTOM))
+        (x, HEIGHT - BOTTOM_MARGIN - self.cost.fraction(cost) * (HEIGHT - TOP - BOTTOM_MARGIN))
     }
 
-    fn axes(&self, svg: &mut String, counted: &str) {
-        let (right, bottom) = (WIDTH - RIGHT, HEIGHT - BOTTOM);
+    fn draw_axes(&self, svg: &mut String, counted: &str) {
+        let (right, bottom) = (WIDTH - RIGHT, HEIGHT - BOTTOM_MARGIN);
         for mark in self.objects.ticks() {
-            let (x, _) = self.at(mark, 1.0);
+            let (x, _) = self.coordinates(mark, 1.0);
             let line = format!("<line x1=\"{x:.1}\" y1=\"{TOP}\" x2=\"{x:.1}\" y2=\"{bottom}\" stroke=\"#ddd\"/>");
             let _ =
                 writeln!(svg, "{line}<text x=\"{x:.1}\" y=\"{}\" text-anchor=\"middle\">{mark}</text>", bottom + 16.0);
         }
         for mark in self.cost.ticks() {
-            let (_, y) = self.at(1.0, mark);
+            let (_, y) = self.coordinates(1.0, mark);
             let line = format!("<line x1=\"{LEFT}\" y1=\"{y:.1}\" x2=\"{right}\" y2=\"{y:.1}\" stroke=\"#ddd\"/>");
             let _ = writeln!(
                 svg,
@@ -87,12 +87,12 @@ pub fn svg(title: &str, counted: &str, rows: &[Point<'_>]) -> String {
          font-size=\"12\">\n<rect width=\"100%\" height=\"100%\" fill=\"white\"/>\n<text x=\"12\" y=\"24\" font-size=\"15\" \
          font-weight=\"bold\">{title}</text>\n"
     );
-    plot.axes(&mut svg, counted);
+    plot.draw_axes(&mut svg, counted);
     let mut names: Vec<(f64, &str, &str)> = Vec::new();
     let kinds: BTreeSet<&str> = rows.iter().map(|row| row.name).collect();
     for (name, colour) in kinds.into_iter().zip(COLOURS.iter().cycle()) {
         let of_name = rows.iter().filter(|row| row.name == name);
-        let points: Vec<(f64, f64)> = of_name.map(|row| plot.at(row.size as f64, row.figure)).collect();
+        let points: Vec<(f64, f64)> = of_name.map(|row| plot.coordinates(row.size as f64, row.figure)).collect();
         let text: Vec<String> = points.iter().map(|(x, y)| format!("{x:.1},{y:.1}")).collect();
         let text = text.join(" ");
         let _ = writeln!(svg, "<polyline points=\"{text}\" fill=\"none\" stroke=\"{colour}\" stroke-width=\"2\"/>");

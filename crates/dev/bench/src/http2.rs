@@ -6,7 +6,7 @@ use std::task::Waker;
 
 use bytes::{Buf, BufMut, BytesMut};
 
-use crate::headers::Headers;
+use crate::headers::HpackEncoder;
 
 const PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
 const FRAME_HEADER: usize = 9;
@@ -40,7 +40,7 @@ pub struct Session {
     /// The bytes to write.
     pub out: BytesMut,
     streams: HashMap<u32, Stream>,
-    headers: Headers,
+    headers: HpackEncoder,
     scheme: &'static str,
     next_id: u32,
     /// The send window of the connection, and the initial one of a new stream.
@@ -59,10 +59,10 @@ struct Stream {
     /// The error code, if the server reset the stream.
     reset: Option<u32>,
     waker: Option<Waker>,
-    unsent: Unsent,
+    unsent: UnsentData,
 }
 
-struct Unsent {
+struct UnsentData {
     bytes: BytesMut,
     end: bool,
     window: i64,
@@ -91,7 +91,7 @@ impl Session {
         let mut session = Session {
             out: BytesMut::from(PREFACE),
             streams: HashMap::new(),
-            headers: Headers::default(),
+            headers: HpackEncoder::default(),
             scheme,
             next_id: 1,
             window: DEFAULT_WINDOW,
@@ -99,7 +99,7 @@ impl Session {
             stalled: Vec::new(),
             received: 0,
         };
-        frame(&mut session.out, 6, kind::SETTINGS, 0, 0);
+        write_frame_header(&mut session.out, 6, kind::SETTINGS, 0, 0);
         session.out.put_u16(INITIAL_WINDOW_SIZE);
         session.out.put_u32(STREAM_WINDOW);
         session.send_window_update(STREAM_WINDOW - u32::try_from(DEFAULT_WINDOW).expect("positive"));
@@ -111,11 +111,11 @@ impl Session {
         let id = self.next_id;
         self.next_id += 2;
         let start = self.out.len();
-        frame(&mut self.out, 0, kind::HEADERS, END_HEADERS, id);
+        write_frame_header(&mut self.out, 0, kind::HEADERS, END_HEADERS, id);
         self.headers.encode(self.scheme, path, &mut self.out);
         let length = self.out.len() - start - FRAME_HEADER;
         self.out[start..start + 3].copy_from_slice(&length_bytes(length));
-        let unsent = Unsent { bytes: BytesMut::new(), end: false, window: self.stream_window };
+        let unsent = UnsentData { bytes: BytesMut::new(), end: false, window: self.stream_window };
         self.streams.insert(id, Stream { buffer: BytesMut::new(), ended: false, reset: None, waker: None, unsent });
         id
     }
@@ -126,7 +126,7 @@ impl Session {
         unsent.end |= end;
         let length = i64::try_from(bytes.len()).expect("memory is smaller");
         if unsent.bytes.is_empty() && bytes.len() <= MAX_FRAME_BYTES && length <= self.window.min(unsent.window) {
-            frame(&mut self.out, bytes.len(), kind::DATA, if end { END_STREAM } else { 0 }, id);
+            write_frame_header(&mut self.out, bytes.len(), kind::DATA, if end { END_STREAM } else { 0 }, id);
             self.out.extend_from_slice(bytes);
             self.window -= length;
             unsent.window -= length;
@@ -151,7 +151,7 @@ impl Session {
                     return !unsent.bytes.is_empty();
                 }
                 let last = unsent.end && length == unsent.bytes.len();
-                frame(&mut self.out, length, kind::DATA, if last { END_STREAM } else { 0 }, *id);
+                write_frame_header(&mut self.out, length, kind::DATA, if last { END_STREAM } else { 0 }, *id);
                 self.out.extend_from_slice(&unsent.bytes.split_to(length));
                 let length = i64::try_from(length).expect("a frame is small");
                 self.window -= length;
@@ -162,7 +162,7 @@ impl Session {
     }
 
     /// Returns the received bytes of a call, whether it has ended, and its reset code.
-    pub fn call(&mut self, id: u32) -> Option<(&mut BytesMut, bool, Option<u32>)> {
+    pub fn call_state(&mut self, id: u32) -> Option<(&mut BytesMut, bool, Option<u32>)> {
         self.streams.get_mut(&id).map(|stream| (&mut stream.buffer, stream.ended, stream.reset))
     }
 
@@ -177,13 +177,13 @@ impl Session {
 
     pub fn close(&mut self, id: u32) {
         if self.streams.remove(&id).is_some_and(|stream| !stream.ended) {
-            frame(&mut self.out, 4, kind::RST_STREAM, 0, id);
+            write_frame_header(&mut self.out, 4, kind::RST_STREAM, 0, id);
             self.out.put_u32(8); // CANCEL
         }
     }
 
     /// Returns all wakers, for when the connection has failed.
-    pub fn waiting(&mut self) -> Vec<Waker> {
+    pub fn take_wakers(&mut self) -> Vec<Waker> {
         self.streams.values_mut().filter_map(|stream| stream.waker.take()).collect()
     }
 
@@ -215,22 +215,22 @@ impl Session {
         match kind {
             kind::DATA => self.on_data(flags, id, payload, woken),
             kind::HEADERS if flags & END_STREAM != 0 => {
-                self.end(id, None, woken);
+                self.end_stream(id, None, woken);
                 Ok(())
             }
             kind::RST_STREAM => {
-                self.end(id, Some(number(payload)?), woken);
+                self.end_stream(id, Some(read_u32(payload)?), woken);
                 Ok(())
             }
             kind::SETTINGS if flags & ACK == 0 => self.on_settings(payload),
             kind::PING if flags & ACK == 0 => {
-                frame(&mut self.out, payload.len(), kind::PING, ACK, 0);
+                write_frame_header(&mut self.out, payload.len(), kind::PING, ACK, 0);
                 self.out.extend_from_slice(payload);
                 Ok(())
             }
-            kind::GOAWAY => Err(ConnectionError::GoAway(payload.get(4..).map_or(Ok(0), number)?)),
+            kind::GOAWAY => Err(ConnectionError::GoAway(payload.get(4..).map_or(Ok(0), read_u32)?)),
             kind::WINDOW_UPDATE => {
-                let more = i64::from(number(payload)?);
+                let more = i64::from(read_u32(payload)?);
                 match self.streams.get_mut(&id) {
                     _ if id == 0 => self.window += more,
                     Some(stream) => stream.unsent.window += more,
@@ -272,18 +272,18 @@ impl Session {
         for setting in payload.chunks(6) {
             let [a, b, value @ ..] = setting else { return Err(ConnectionError::Malformed("a setting")) };
             if u16::from_be_bytes([*a, *b]) == INITIAL_WINDOW_SIZE {
-                let window = i64::from(number(value)?);
+                let window = i64::from(read_u32(value)?);
                 let more = window - self.stream_window;
                 self.stream_window = window;
                 self.streams.values_mut().for_each(|stream| stream.unsent.window += more);
             }
         }
-        frame(&mut self.out, 0, kind::SETTINGS, ACK, 0);
+        write_frame_header(&mut self.out, 0, kind::SETTINGS, ACK, 0);
         self.send_stalled();
         Ok(())
     }
 
-    fn end(&mut self, id: u32, reset: Option<u32>, woken: &mut Vec<Waker>) {
+    fn end_stream(&mut self, id: u32, reset: Option<u32>, woken: &mut Vec<Waker>) {
         // A server may reset a stream after its complete response, to stop the request.
         if let Some(stream) = self.streams.get_mut(&id).filter(|stream| !stream.ended) {
             stream.ended = true;
@@ -293,12 +293,12 @@ impl Session {
     }
 
     fn send_window_update(&mut self, bytes: u32) {
-        frame(&mut self.out, 4, kind::WINDOW_UPDATE, 0, 0);
+        write_frame_header(&mut self.out, 4, kind::WINDOW_UPDATE, 0, 0);
         self.out.put_u32(bytes);
     }
 }
 
-fn number(bytes: &[u8]) -> Result<u32, ConnectionError> {
+fn read_u32(bytes: &[u8]) -> Result<u32, ConnectionError> {
     bytes.first_chunk().map(|bytes| u32::from_be_bytes(*bytes)).ok_or(ConnectionError::Malformed("a number"))
 }
 
@@ -307,7 +307,7 @@ fn length_bytes(length: usize) -> [u8; 3] {
     rest
 }
 
-fn frame(out: &mut BytesMut, length: usize, kind: u8, flags: u8, id: u32) {
+fn write_frame_header(out: &mut BytesMut, length: usize, kind: u8, flags: u8, id: u32) {
     out.put_slice(&length_bytes(length));
     out.put_u8(kind);
     out.put_u8(flags);

@@ -17,7 +17,7 @@ const MAX_WARM_UP: Duration = Duration::from_millis(500);
 pub const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
 
 #[derive(Debug, Clone, Copy)]
-struct Window {
+struct MeasurementWindow {
     start: Instant,
     end: Instant,
 }
@@ -33,10 +33,10 @@ struct Samples {
 /// Runs one round. `usage` reads what the servers and this process have used so far.
 pub async fn run(clients: &mut Clients, length: Duration, usage: impl Fn() -> Result<(Usage, Usage)>) -> Result<Round> {
     let start = Instant::now() + MAX_WARM_UP.min(length);
-    let window = Window { start, end: start + length };
+    let window = MeasurementWindow { start, end: start + length };
     let mut tasks = JoinSet::new();
     for client in clients.drain(..) {
-        tasks.spawn(drive(client, window));
+        tasks.spawn(run_client(client, window));
     }
     tokio::time::sleep_until(window.start).await;
     let (cpu_times, (server_before, client_before)) = (CpuTimes::now()?, usage()?);
@@ -62,7 +62,7 @@ pub async fn run(clients: &mut Clients, length: Duration, usage: impl Fn() -> Re
 }
 
 /// Runs a round of one concurrent request per client, for requests that are too slow to fill a window.
-pub async fn once(clients: &mut Clients, usage: impl Fn() -> Result<(Usage, Usage)>) -> Result<Round> {
+pub async fn run_single_requests(clients: &mut Clients, usage: impl Fn() -> Result<(Usage, Usage)>) -> Result<Round> {
     let (start, cpu_times, (server_before, client_before)) = (Instant::now(), CpuTimes::now()?, usage()?);
     let timeout = REQUEST_TIMEOUT * u32::try_from(clients.len())?;
     let asking = clients.iter_mut().map(async |client| {
@@ -80,7 +80,7 @@ pub async fn once(clients: &mut Clients, usage: impl Fn() -> Result<(Usage, Usag
     Round::new(latencies_us, start.elapsed(), 0, spent)
 }
 
-async fn drive(mut client: Box<dyn Client>, window: Window) -> Result<(Box<dyn Client>, Samples)> {
+async fn run_client(mut client: Box<dyn Client>, window: MeasurementWindow) -> Result<(Box<dyn Client>, Samples)> {
     let mut samples = Samples::default();
     loop {
         let sent = Instant::now();

@@ -84,7 +84,7 @@ pub(crate) fn median(values: impl Iterator<Item = f64>) -> f64 {
 
 /// One store's result for a benchmark: the medians of its rounds, its peak memory and its disk writes.
 #[derive(Debug, Clone, PartialEq)]
-pub struct Side {
+pub struct StoreResult {
     pub value: f64,
     pub p50_ms: f64,
     pub p99_ms: f64,
@@ -98,14 +98,14 @@ pub struct Side {
 
 /// One store's measurements in a benchmark, across all passes.
 #[derive(Debug, Default)]
-pub struct Measured {
+pub struct StoreMeasurements {
     rounds: Vec<Round>,
     writes: u64,
     peak_memory_bytes: u64,
     disk_bytes: u64,
 }
 
-impl Measured {
+impl StoreMeasurements {
     /// Adds a pass, which ran in new processes. Only `count` of its rounds are kept, but the writes of all are counted.
     pub fn add(&mut self, rounds: Vec<Round>, count: usize, peak_memory_bytes: u64, disk_bytes: u64) {
         self.writes += rounds.iter().map(|r| r.writes).sum::<u64>();
@@ -114,9 +114,9 @@ impl Measured {
         self.disk_bytes += disk_bytes;
     }
 
-    pub fn side(&self, unit: Unit) -> Side {
+    pub fn summarize(&self, unit: Unit) -> StoreResult {
         let of = |field: fn(&Round) -> f64| median(self.rounds.iter().map(field));
-        Side {
+        StoreResult {
             value: match unit {
                 Unit::PerSecond => of(|r| r.per_second),
                 Unit::Milliseconds => of(|r| r.p50_ms),
@@ -170,13 +170,13 @@ mod tests {
 
     #[test]
     fn a_side_is_its_median_round() {
-        let mut measured = Measured::default();
+        let mut measured = StoreMeasurements::default();
         measured.add(vec![round(vec![1000; 10]), round(vec![9000; 40])], 2, 3 << 20, 2_000);
         measured.add(vec![round(vec![2000; 20])], 1, 2 << 20, 100);
-        let side = measured.side(Unit::PerSecond);
+        let side = measured.summarize(Unit::PerSecond);
         assert_eq!((side.value, side.p50_ms, side.peak_memory_mib), (10.0, 2.0, 3.0));
         assert_eq!(side.disk_bytes_per_write, Some(100.0));
-        assert_eq!(measured.side(Unit::Milliseconds).value, 2.0);
+        assert_eq!(measured.summarize(Unit::Milliseconds).value, 2.0);
     }
 
     #[test]
@@ -191,10 +191,10 @@ mod tests {
 
     #[test]
     fn a_round_that_does_not_count_wrote_all_the_same() {
-        let mut measured = Measured::default();
+        let mut measured = StoreMeasurements::default();
         let disturbed = Round { stolen: 0.9, ..round(vec![9000]) };
         measured.add(vec![disturbed, round(vec![1000])], 1, 0, 1_400);
-        let side = measured.side(Unit::PerSecond);
+        let side = measured.summarize(Unit::PerSecond);
         assert_eq!((side.p50_ms, side.disk_bytes_per_write), (1.0, Some(100.0)));
     }
 

@@ -46,7 +46,7 @@ struct Flags {
 
 /// A baseline that calls the runtime directly. Unlike a pod, it has no log, mounts, masked paths or cgroup of its own.
 #[derive(Clone, Copy, Debug)]
-enum Baseline {
+enum RuntimeBaseline {
     /// Only names, an image and a command.
     Plain,
     /// Adds the seccomp profile that every kubelet requests for a sandbox, which runc compiles each time.
@@ -75,7 +75,7 @@ fn print_line(line: &Value) {
 
 impl Node {
     /// Starts pods, and returns how long each took until a watch showed it as running.
-    async fn start(&self, names: &[String]) -> Result<Vec<f64>> {
+    async fn time_pod_starts(&self, names: &[String]) -> Result<Vec<f64>> {
         let version = self.pods.list_metadata(&ListParams::default().limit(1)).await?.metadata.resource_version;
         let mut events = self.pods.watch(&WatchParams::default(), &version.unwrap_or_default()).await?.boxed();
         let (began, mut waiting, mut took) = (Timestamp::now(), BTreeSet::from_iter(names), Vec::new());
@@ -104,7 +104,7 @@ impl Node {
         self.pods.create(&PostParams::default(), &pod).await.map(drop).context("cannot create a pod")
     }
 
-    async fn clear(&self) -> Result<()> {
+    async fn delete_pods(&self) -> Result<()> {
         self.pods.delete_collection(&DeleteParams::default(), &ListParams::default()).await?;
         while !self.pods.list_metadata(&ListParams::default().limit(1)).await?.items.is_empty() {
             tokio::time::sleep(Duration::from_millis(200)).await;
@@ -134,12 +134,12 @@ impl Node {
     }
 
     /// Makes the three CRI calls that every kubelet needs. Returns the sandbox, and how long they took.
-    async fn baseline(&self, name: &str, baseline: Baseline) -> Result<(String, f64)> {
+    async fn start_via_runtime(&self, name: &str, baseline: RuntimeBaseline) -> Result<(String, f64)> {
         let began = Timestamp::now();
         let name = format!("{name}-{baseline:?}");
         let seccomp = SecurityProfile { profile_type: ProfileType::RuntimeDefault.into(), ..Default::default() };
         let with_seccomp = LinuxSandboxSecurityContext { seccomp: Some(seccomp), ..Default::default() };
-        let security_context = matches!(baseline, Baseline::Seccomp).then_some(with_seccomp);
+        let security_context = matches!(baseline, RuntimeBaseline::Seccomp).then_some(with_seccomp);
         let sandbox = Some(PodSandboxConfig {
             metadata: Some(PodSandboxMetadata { name: name.clone(), uid: name, namespace: "floor".into(), attempt: 0 }),
             linux: Some(LinuxPodSandboxConfig {
@@ -163,7 +163,7 @@ impl Node {
         Ok((id, millis(began, Timestamp::now())))
     }
 
-    async fn remove(&self, sandboxes: Vec<String>) -> Result<()> {
+    async fn remove_sandboxes(&self, sandboxes: Vec<String>) -> Result<()> {
         for id in sandboxes {
             self.cri.stop_pod_sandbox(StopPodSandboxRequest { pod_sandbox_id: id.clone() }).await?;
             self.cri.remove_pod_sandbox(RemovePodSandboxRequest { pod_sandbox_id: id }).await?;
@@ -176,49 +176,50 @@ impl Node {
         let (mut ours, mut baselines, mut stages, mut sandboxes) =
             (Vec::new(), [Vec::new(), Vec::new()], Vec::new(), Vec::new());
         for name in (0..self.flags.pods).map(|nth| format!("single-{nth}")) {
-            for (baseline, times) in [Baseline::Plain, Baseline::Seccomp].into_iter().zip(&mut baselines) {
-                let (sandbox, took) = self.baseline(&name, baseline).await?;
+            for (baseline, times) in [RuntimeBaseline::Plain, RuntimeBaseline::Seccomp].into_iter().zip(&mut baselines)
+            {
+                let (sandbox, took) = self.start_via_runtime(&name, baseline).await?;
                 times.push(took);
                 sandboxes.push(sandbox);
             }
-            let took = self.start(std::slice::from_ref(&name)).await?[0];
+            let took = self.time_pod_starts(std::slice::from_ref(&name)).await?[0];
             stages.push(self.stages(&name, Timestamp::now() - Duration::from_secs_f64(took / 1e3), took).await?);
             ours.push(took);
         }
-        let mut line = row("one by one", ours, baselines);
+        let mut line = result_row("one by one", ours, baselines);
         for (at, stage) in ["until_sandbox", "until_created", "until_started", "until_seen"].into_iter().enumerate() {
             line["p50_by_stage"][stage] = json!(quantile(stages.iter().map(|of| of[at]).collect(), 0.5));
         }
         print_line(&line);
-        self.remove(sandboxes).await?;
-        self.clear().await
+        self.remove_sandboxes(sandboxes).await?;
+        self.delete_pods().await
     }
 
     /// Starts fifty pods through the kubelet or a baseline, and removes them afterward.
-    async fn burst(&self, round: usize, baseline: Option<Baseline>) -> Result<Vec<f64>> {
+    async fn time_burst(&self, round: usize, baseline: Option<RuntimeBaseline>) -> Result<Vec<f64>> {
         let names: Vec<String> = (0..BURST_PODS).map(|nth| format!("many-{round}-{nth}")).collect();
         let Some(baseline) = baseline else {
-            let times = self.start(&names).await?;
-            return self.clear().await.map(|()| times);
+            let times = self.time_pod_starts(&names).await?;
+            return self.delete_pods().await.map(|()| times);
         };
         let (sandboxes, times) =
-            try_join_all(names.iter().map(|name| self.baseline(name, baseline))).await?.into_iter().unzip();
-        self.remove(sandboxes).await.map(|()| times)
+            try_join_all(names.iter().map(|name| self.start_via_runtime(name, baseline))).await?.into_iter().unzip();
+        self.remove_sandboxes(sandboxes).await.map(|()| times)
     }
 
     /// The times within a burst are correlated, so a burst is one sample. Each round starts with a different one of the
     /// three methods.
     async fn concurrent_starts(&self) -> Result<()> {
-        let sides = [None, Some(Baseline::Plain), Some(Baseline::Seccomp)];
+        let sides = [None, Some(RuntimeBaseline::Plain), Some(RuntimeBaseline::Seccomp)];
         let mut bursts: [Vec<Vec<f64>>; 3] = Default::default();
         for round in 0..self.flags.rounds.get() {
             for side in (0..sides.len()).map(|turn| (round + turn) % sides.len()) {
-                bursts[side].push(self.burst(round, sides[side]).await?);
+                bursts[side].push(self.time_burst(round, sides[side]).await?);
             }
         }
         let medians = bursts.each_ref().map(|side| Vec::from_iter(side.iter().map(|one| quantile(one.clone(), 0.5))));
         let [ours, plain, with_seccomp] = bursts.map(|side| side.concat());
-        let mut line = row("50 at once", ours, [plain, with_seccomp]);
+        let mut line = result_row("50 at once", ours, [plain, with_seccomp]);
         line["p50_by_round"] = json!({"pods": medians[0], "floor": medians[1], "floor_with_seccomp": medians[2]});
         print_line(&line);
         Ok(())
@@ -231,7 +232,7 @@ impl Node {
         let ticks =
             || Ok::<u64, std::io::Error>(read("stat")?.split(' ').skip(13).take(2).flat_map(str::parse::<u64>).sum());
         for (from, pods) in [(0, 10), (10, 50), (50, 110)] {
-            self.start(&Vec::from_iter((from..pods).map(|nth| format!("resting-{nth}")))).await?;
+            self.time_pod_starts(&Vec::from_iter((from..pods).map(|nth| format!("resting-{nth}")))).await?;
             tokio::time::sleep(Duration::from_secs(2)).await;
             let before = ticks()?;
             tokio::time::sleep(Duration::from_secs(self.flags.seconds)).await;
@@ -244,11 +245,11 @@ impl Node {
             let (percent, mib) = ((percent * 100.0).round() / 100.0, kib.map(|kib| kib / 1024));
             print_line(&json!({"row": "at rest", "pods": pods, "percent_of_a_core": percent, "resident_mib": mib}));
         }
-        self.clear().await
+        self.delete_pods().await
     }
 }
 
-fn row(name: &str, ours: Vec<f64>, baselines: [Vec<f64>; 2]) -> Value {
+fn result_row(name: &str, ours: Vec<f64>, baselines: [Vec<f64>; 2]) -> Value {
     let p50 = quantile(ours.clone(), 0.5);
     let [baseline, with_seccomp] = baselines.map(|all| {
         let baseline = quantile(all.clone(), 0.5);
@@ -272,8 +273,8 @@ async fn main() -> Result<()> {
         flags,
     };
     // The first pod pulls the image.
-    node.start(&["first".to_owned()]).await?;
-    node.clear().await?;
+    node.time_pod_starts(&["first".to_owned()]).await?;
+    node.delete_pods().await?;
     Box::pin(node.sequential_starts()).await?;
     Box::pin(node.concurrent_starts()).await?;
     node.idle_usage().await

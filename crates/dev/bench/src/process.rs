@@ -40,7 +40,7 @@ impl Usage {
     }
 
     /// Combines the usage of two processes. Times and written bytes are added, and memory is the larger.
-    pub fn plus(self, other: Usage) -> Usage {
+    pub fn combined_with(self, other: Usage) -> Usage {
         Usage {
             cpu: self.cpu + other.cpu,
             written_bytes: self.written_bytes + other.written_bytes,

@@ -2,20 +2,20 @@
 
 use serde::Serialize;
 
-use crate::measure::{Side, ratio};
-use crate::workloads::Kind;
+use crate::measure::{StoreResult, ratio};
+use crate::workloads::NamedWorkload;
 
 #[derive(Debug, Clone)]
 pub struct Row {
-    pub kind: &'static Kind,
+    pub kind: &'static NamedWorkload,
     pub clients: usize,
     pub members: usize,
-    pub ours: Side,
-    pub peer: Side,
+    pub ours: StoreResult,
+    pub peer: StoreResult,
 }
 
 #[derive(Debug, Serialize)]
-struct Line {
+struct JsonLine {
     bench: &'static str,
     clients: usize,
     members: usize,
@@ -51,7 +51,7 @@ impl Row {
 
     pub fn json(&self) -> String {
         let (ours, peer) = (&self.ours, &self.peer);
-        let line = Line {
+        let line = JsonLine {
             bench: self.kind.name,
             clients: self.clients,
             members: self.members,
@@ -81,27 +81,28 @@ impl Row {
     pub fn cells(&self) -> Vec<String> {
         let (ours, peer) = (&self.ours, &self.peer);
         let two = |ours: String, peer: String| format!("{ours} / {peer}");
-        let per_write = |side: &Side| side.disk_bytes_per_write.map_or_else(|| "-".to_owned(), |b| format!("{b:.0}"));
+        let per_write =
+            |side: &StoreResult| side.disk_bytes_per_write.map_or_else(|| "-".to_owned(), |b| format!("{b:.0}"));
         vec![
             self.kind.name.to_owned(),
             self.members.to_string(),
             self.clients.to_string(),
-            number(ours.value),
-            number(peer.value),
+            format_number(ours.value),
+            format_number(peer.value),
             self.kind.unit.name().to_owned(),
             format!("{:.2}", self.ratio()),
-            two(number(ours.p50_ms), number(peer.p50_ms)),
-            two(number(ours.p99_ms), number(peer.p99_ms)),
+            two(format_number(ours.p50_ms), format_number(peer.p50_ms)),
+            two(format_number(ours.p99_ms), format_number(peer.p99_ms)),
             two(format!("{:.0}", ours.peak_memory_mib), format!("{:.0}", peer.peak_memory_mib)),
             two(per_write(ours), per_write(peer)),
-            two(number(ours.server_cpu_us), number(peer.server_cpu_us)),
+            two(format_number(ours.server_cpu_us), format_number(peer.server_cpu_us)),
             two(format!("{:.0} %", ours.client_share * 1e2), format!("{:.0} %", peer.client_share * 1e2)),
             two(format!("{:.0} %", ours.stolen * 1e2), format!("{:.0} %", peer.stolen * 1e2)),
         ]
     }
 }
 
-pub const HEAD: [&str; 14] = [
+pub const COLUMN_HEADERS: [&str; 14] = [
     "bench",
     "members",
     "clients",
@@ -118,10 +119,10 @@ pub const HEAD: [&str; 14] = [
     "stolen",
 ];
 /// The columns with names, which are left-aligned. Numbers are right-aligned.
-const LEFT: [usize; 2] = [0, 5];
+const LEFT_ALIGNED_COLUMNS: [usize; 2] = [0, 5];
 
 /// Formats large numbers without decimals, and small ones with them.
-fn number(value: f64) -> String {
+fn format_number(value: f64) -> String {
     match value {
         100.0.. => format!("{value:.0}"),
         10.0.. => format!("{value:.1}"),
@@ -131,15 +132,15 @@ fn number(value: f64) -> String {
 
 /// Formats the rows as a table with aligned columns.
 pub fn table(rows: &[Row]) -> String {
-    let mut lines = vec![HEAD.map(str::to_owned).to_vec()];
+    let mut lines = vec![COLUMN_HEADERS.map(str::to_owned).to_vec()];
     lines.extend(rows.iter().map(Row::cells));
     let width = |column: usize| lines.iter().map(|line| line[column].chars().count()).max().unwrap_or(0);
-    let widths: Vec<usize> = (0..HEAD.len()).map(width).collect();
+    let widths: Vec<usize> = (0..COLUMN_HEADERS.len()).map(width).collect();
     let mut text = String::new();
     for line in &lines {
         let cell = |(column, cell): (usize, &String)| {
             let width = widths[column];
-            if LEFT.contains(&column) { format!("{cell:<width$}") } else { format!("{cell:>width$}") }
+            if LEFT_ALIGNED_COLUMNS.contains(&column) { format!("{cell:<width$}") } else { format!("{cell:>width$}") }
         };
         let cells: Vec<String> = line.iter().enumerate().map(cell).collect();
         text.push_str(cells.join("  ").trim_end());
@@ -151,10 +152,10 @@ pub fn table(rows: &[Row]) -> String {
 #[cfg(test)]
 pub(crate) mod tests {
     use super::*;
-    use crate::workloads::KINDS;
+    use crate::workloads::WORKLOADS;
 
-    fn side(value: f64) -> Side {
-        Side {
+    fn side(value: f64) -> StoreResult {
+        StoreResult {
             value,
             p50_ms: 1.25,
             p99_ms: 12.5,
@@ -167,7 +168,7 @@ pub(crate) mod tests {
     }
 
     pub fn row(ours: f64, peer: f64) -> Row {
-        Row { kind: &KINDS[0], clients: 100, members: 1, ours: side(ours), peer: side(peer) }
+        Row { kind: &WORKLOADS[0], clients: 100, members: 1, ours: side(ours), peer: side(peer) }
     }
 
     #[test]

@@ -10,19 +10,19 @@ use anyhow::{Context, Result, ensure};
 use tokio::time::Instant;
 
 use crate::certificates::Certificates;
-use crate::cluster::{Cluster, Program};
+use crate::cluster::{Cluster, StoreBinary};
 use crate::cpus::CpuPin;
-use crate::disk::Disk;
-use crate::document::{self, Setup};
+use crate::disk::DiskLatency;
+use crate::document::{self, BenchmarkSetup};
 use crate::environment::Environment;
 use crate::flags::Flags;
 use crate::interrupts::run_until_signal;
-use crate::measure::{Measured, Round, has_enough_rounds};
+use crate::measure::{Round, StoreMeasurements, has_enough_rounds};
 use crate::pb::etcdserverpb::{CompactionRequest, LeaseGrantRequest, LeaseRevokeRequest, RangeRequest};
 use crate::process::Usage;
 use crate::progress::Progress;
 use crate::report::{self, Row};
-use crate::workloads::{Clients, Kind};
+use crate::workloads::{Clients, NamedWorkload};
 use crate::{chart, fill, load};
 
 /// A cluster is idle once it uses at most `IDLE_CPU` within this interval.
@@ -42,8 +42,8 @@ pub async fn run(flags: Flags) -> Result<()> {
 /// The state that all rows share.
 struct Bench<'a> {
     flags: &'a Flags,
-    ours: Program,
-    peer: Program,
+    ours: StoreBinary,
+    peer: StoreBinary,
     dir: &'a Path,
     tls: Option<Certificates>,
     progress: Progress,
@@ -53,20 +53,20 @@ async fn measure_all(flags: &Flags) -> Result<()> {
     let dir = tempfile::Builder::new().prefix("store-bench.").tempdir_in(&flags.dir)?;
     let bench = Bench {
         flags,
-        ours: Program::examine("kube-store", &flags.ours)?,
-        peer: Program::examine("etcd", &flags.peer)?,
+        ours: StoreBinary::from_help_output("kube-store", &flags.ours)?,
+        peer: StoreBinary::from_help_output("etcd", &flags.peer)?,
         dir: dir.path(),
         tls: if flags.tls { Some(Certificates::make(dir.path())?) } else { None },
         progress: Progress::new(planned_rounds(flags)),
     };
-    let setup = setup(&bench)?;
+    let setup = describe_setup(&bench)?;
     for line in setup.lines(flags) {
         bench.progress.println(&line);
     }
-    if let Some(load) = flags.fill() {
+    if let Some(load) = flags.fill_size() {
         return fill::run(flags, load, bench.dir, |line| bench.progress.println(line)).await;
     }
-    let (rows, failures) = bench.rows().await;
+    let (rows, failures) = bench.measure_rows().await;
     drop(bench);
     println!("\n{}", report::table(&rows));
     for row in &rows {
@@ -88,20 +88,20 @@ pub(crate) fn write(file: &Path, text: &str) -> Result<()> {
     std::fs::write(file, text).with_context(|| format!("cannot write {}", file.display()))
 }
 
-fn setup(bench: &Bench<'_>) -> Result<Setup> {
+fn describe_setup(bench: &Bench<'_>) -> Result<BenchmarkSetup> {
     let kernel = std::fs::read_to_string("/proc/sys/kernel/osrelease").unwrap_or_default();
-    Ok(Setup {
+    Ok(BenchmarkSetup {
         ours: bench.ours.version(),
         peer: bench.peer.version(),
         cores: std::thread::available_parallelism()?.get(),
         kernel: kernel.trim().to_owned(),
-        disk: Disk::probe(bench.dir)?,
+        disk: DiskLatency::probe(bench.dir)?,
         date: jiff::Zoned::now().date().to_string(),
     })
 }
 
 /// Returns the order of the two stores. Each goes first equally often, so that a machine that slows down affects both.
-fn side_order(rounds: Range<usize>) -> impl Iterator<Item = usize> {
+fn store_order(rounds: Range<usize>) -> impl Iterator<Item = usize> {
     rounds.flat_map(|round| if round % 2 == 0 { [0, 1] } else { [1, 0] })
 }
 
@@ -112,10 +112,10 @@ fn rounds_of(pass: usize, flags: &Flags) -> Range<usize> {
 
 /// A planned row, and its measurements so far.
 struct PlannedRow {
-    kind: &'static Kind,
+    kind: &'static NamedWorkload,
     clients: usize,
     members: usize,
-    measured: [Measured; 2],
+    measured: [StoreMeasurements; 2],
 }
 
 impl std::fmt::Display for PlannedRow {
@@ -125,28 +125,28 @@ impl std::fmt::Display for PlannedRow {
 }
 
 impl PlannedRow {
-    fn row(&self) -> Row {
+    fn result_row(&self) -> Row {
         let [ours, peer] = &self.measured;
         Row {
             kind: self.kind,
             clients: self.clients,
             members: self.members,
-            ours: ours.side(self.kind.unit),
-            peer: peer.side(self.kind.unit),
+            ours: ours.summarize(self.kind.unit),
+            peer: peer.summarize(self.kind.unit),
         }
     }
 }
 
 impl Bench<'_> {
-    async fn rows(&self) -> (Vec<Row>, usize) {
-        let mut all = self.planned();
+    async fn measure_rows(&self) -> (Vec<Row>, usize) {
+        let mut all = self.planned_rows();
         let planned = all.len();
         for pass in 0..self.flags.passes {
             let mut measured = Vec::new();
             for mut row in all {
                 match self.run_pass(&mut row, rounds_of(pass, self.flags)).await {
                     Ok(()) => {
-                        self.print_row(&row.row(), pass);
+                        self.print_row(&row.result_row(), pass);
                         measured.push(row);
                     }
                     Err(error) => self.progress.println(&format!("FAIL {row}: {error:#}")),
@@ -154,10 +154,10 @@ impl Bench<'_> {
             }
             all = measured;
         }
-        (all.iter().map(PlannedRow::row).collect(), planned - all.len())
+        (all.iter().map(PlannedRow::result_row).collect(), planned - all.len())
     }
 
-    fn planned(&self) -> Vec<PlannedRow> {
+    fn planned_rows(&self) -> Vec<PlannedRow> {
         let mut all = Vec::new();
         for &members in &self.flags.members {
             if members > 1 && !self.ours.forms_clusters {
@@ -194,8 +194,8 @@ impl Bench<'_> {
         // Declared first, so that the pinning ends after the clusters have stopped.
         let _pin = if row.clients == 1 && !self.flags.unpinned { Some(CpuPin::start()?) } else { None };
         let mut sides =
-            [RunningSide::start(self, &self.ours, row).await?, RunningSide::start(self, &self.peer, row).await?];
-        for side_index in side_order(rounds.clone()) {
+            [RunningStore::start(self, &self.ours, row).await?, RunningStore::start(self, &self.peer, row).await?];
+        for side_index in store_order(rounds.clone()) {
             self.run_round(row, &mut sides, side_index).await?;
         }
         // Run up to as many rounds again if CPU steal was high. Both stores do, because more load enlarges their files.
@@ -204,7 +204,7 @@ impl Bench<'_> {
                 break;
             }
             self.progress.add_rounds(2);
-            for side_index in side_order(round..round + 1) {
+            for side_index in store_order(round..round + 1) {
                 self.run_round(row, &mut sides, side_index).await?;
             }
         }
@@ -214,7 +214,7 @@ impl Bench<'_> {
         Ok(())
     }
 
-    async fn run_round(&self, row: &PlannedRow, sides: &mut [RunningSide; 2], side_index: usize) -> Result<()> {
+    async fn run_round(&self, row: &PlannedRow, sides: &mut [RunningStore; 2], side_index: usize) -> Result<()> {
         for side in &*sides {
             side.wait_until_idle().await?;
         }
@@ -227,7 +227,7 @@ impl Bench<'_> {
 }
 
 /// One of the two stores in a benchmark: its cluster, the clients that load it, and what was measured.
-struct RunningSide {
+struct RunningStore {
     name: &'static str,
     clients: Clients,
     environment: Environment,
@@ -237,13 +237,13 @@ struct RunningSide {
     before: Usage,
 }
 
-impl RunningSide {
-    async fn start(bench: &Bench<'_>, program: &Program, row: &PlannedRow) -> Result<RunningSide> {
+impl RunningStore {
+    async fn start(bench: &Bench<'_>, program: &StoreBinary, row: &PlannedRow) -> Result<RunningStore> {
         let cluster = Cluster::start(program, row.members, bench.dir, bench.tls.as_ref()).await?;
-        let environment = cluster.environment(row.clients).await?;
+        let environment = cluster.connect_clients(row.clients).await?;
         let preparing = row.kind.workload.prepare(&environment, row.clients);
         let clients = preparing.await.with_context(|| format!("cannot prepare {}", program.name))?;
-        let mut loaded = RunningSide {
+        let mut loaded = RunningStore {
             name: program.name,
             clients,
             environment,
@@ -305,7 +305,7 @@ impl RunningSide {
         Ok(())
     }
 
-    async fn finish(self, measured: &mut Measured, count: usize) -> Result<()> {
+    async fn finish(self, measured: &mut StoreMeasurements, count: usize) -> Result<()> {
         self.wait_until_idle().await?;
         let after = self.cluster.usage()?;
         let disk_bytes = after.written_bytes.saturating_sub(self.before.written_bytes);
@@ -320,7 +320,7 @@ mod tests {
 
     #[test]
     fn rounds_alternate() {
-        assert_eq!(side_order(0..3).collect::<Vec<_>>(), [0, 1, 1, 0, 0, 1]);
-        assert_eq!(side_order(3..4).collect::<Vec<_>>(), [1, 0]);
+        assert_eq!(store_order(0..3).collect::<Vec<_>>(), [0, 1, 1, 0, 0, 1]);
+        assert_eq!(store_order(3..4).collect::<Vec<_>>(), [1, 0]);
     }
 }

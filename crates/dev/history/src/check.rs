@@ -2,7 +2,7 @@
 
 use crate::history::History;
 use crate::index::Index;
-use crate::search::{Found, MAX_STEPS, Search};
+use crate::search::{MAX_STEPS, SearchResult, WriterSearch};
 use crate::violation::{MAX_VIOLATIONS, Report};
 use crate::{order, stream};
 
@@ -13,10 +13,10 @@ pub fn check(history: &History) -> Report {
     let mut violations = order::check(&index);
     violations.extend(stream::check(history));
     violations.extend(index.leases.check(history, &index.timeline));
-    let (told, undecided) = match Search::new(&index).find(MAX_STEPS) {
-        Found::Explained => (Vec::new(), false),
-        Found::Impossible(path) => (Search::new(&index).replay(&path), false),
-        Found::Undecided => (Vec::new(), true),
+    let (told, undecided) = match WriterSearch::new(&index).find_writers(MAX_STEPS) {
+        SearchResult::Explained => (Vec::new(), false),
+        SearchResult::Impossible(path) => (WriterSearch::new(&index).replay(&path), false),
+        SearchResult::Undecided => (Vec::new(), true),
     };
     violations.extend(told);
     violations.truncate(MAX_VIOLATIONS);

@@ -24,7 +24,7 @@ pub fn is_linearizable(history: &History) -> Option<bool> {
     let attached = history.start.kvs.values().map(|kv| kv.lease).filter(|lease| *lease != 0);
     let leases = attached.chain(history.start_leases.iter().copied()).collect();
     let state = ModelState { state: history.start.clone(), leases };
-    Some(Search { steps, required, failed: HashSet::new() }.explains(0, &state))
+    Some(Search { steps, required, failed: HashSet::new() }.can_linearize(0, &state))
 }
 
 #[derive(Debug, Clone, Copy)]
@@ -82,7 +82,7 @@ struct ModelState {
 
 impl ModelState {
     /// Returns the state after a step, or `None` if the step is not possible here.
-    fn after(&self, what: Action<'_>) -> Option<ModelState> {
+    fn after_step(&self, what: Action<'_>) -> Option<ModelState> {
         match what {
             Action::Revision(revision) => (revision == self.state.revision).then(|| self.clone()),
             Action::Lease(id, there) => (self.leases.contains(&id) == there).then(|| self.clone()),
@@ -118,7 +118,7 @@ struct Search<'a> {
 
 impl Search<'_> {
     /// Returns whether the steps that are not `done` can be ordered, starting from this state.
-    fn explains(&mut self, done: u64, state: &ModelState) -> bool {
+    fn can_linearize(&mut self, done: u64, state: &ModelState) -> bool {
         if done & self.required == self.required {
             return true;
         }
@@ -131,13 +131,13 @@ impl Search<'_> {
         let next: Vec<usize> =
             (0..self.steps.len()).filter(open).filter(|n| self.steps[*n].call <= first_return).collect();
         for n in next {
-            let after = state.after(self.steps[n].what);
-            if after.is_some_and(|after| self.explains(done | 1 << n, &after)) {
+            let after = state.after_step(self.steps[n].what);
+            if after.is_some_and(|after| self.can_linearize(done | 1 << n, &after)) {
                 return true;
             }
         }
         for id in &state.leases {
-            if self.explains(done, &state.expire(*id)) {
+            if self.can_linearize(done, &state.expire(*id)) {
                 return true;
             }
         }

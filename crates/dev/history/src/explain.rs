@@ -5,8 +5,8 @@ use std::fmt;
 
 use bytes::Bytes;
 
-use crate::history::{History, List, Writer};
-use crate::kv::{KeyValue, Text};
+use crate::history::{CommaSeparated, History, Writer};
+use crate::kv::{KeyValue, TruncatedBytes};
 use crate::operation::{Answer, Outcome, Put, RangeAnswer, Request, TxnOp};
 use crate::placed::Placed;
 use crate::violation::{Kind, Violation};
@@ -46,29 +46,29 @@ fn wrong_range(
     let differs = |key: &&Bytes| find(recorded, key) != find(expected, key);
     let key = keys.into_iter().find(differs)?;
     let (shown, right) = (find(recorded, key), find(expected, key));
-    let (name, key) = (history.name(n), Text(key));
+    let (name, key) = (history.name(n), TruncatedBytes(key));
     let (kind, text) = match (shown, right) {
         (Some(shown), _) if !was_written(history, log, &shown) => {
-            let author = author(history, &shown);
+            let author = describe_attempted_write(history, &shown);
             (Kind::PhantomRead, format!("{name} shows {shown} at revision {revision}, which {author}."))
         }
         (None, Some(right)) => {
-            let who = writer(history, log, right.mod_revision);
+            let who = describe_writer(history, log, right.mod_revision);
             (Kind::LostWrite, format!("{name} does not show {right}, written by {who}."))
         }
         (Some(shown), Some(right)) if shown.mod_revision < right.mod_revision => {
-            let who = writer(history, log, right.mod_revision);
+            let who = describe_writer(history, log, right.mod_revision);
             (Kind::LostWrite, format!("{name} shows {shown}, not {right}, written by {who}."))
         }
         (Some(shown), Some(right)) => (Kind::WrongAnswer, format!("{name} shows {shown}, where {right} is right.")),
-        (Some(shown), None) => return Some(resurrected(history, log, &name, &shown, revision)),
+        (Some(shown), None) => return Some(deleted_key_violation(history, log, &name, &shown, revision)),
         (None, None) => (Kind::WrongAnswer, format!("{name} is wrong about {key}.")),
     };
     Some(Violation { kind, text })
 }
 
 /// Describes a key that was returned although it had been deleted.
-fn resurrected(history: &History, log: &[Placed], name: &str, shown: &KeyValue, revision: i64) -> Violation {
+fn deleted_key_violation(history: &History, log: &[Placed], name: &str, shown: &KeyValue, revision: i64) -> Violation {
     let deletes = |placed: &&Placed| placed.changes.iter().any(|c| c.kv.key == shown.key && c.kv.is_tombstone());
     let Some(placed) = log.iter().rev().find(deletes) else {
         let text = format!("{name} shows {shown} at revision {revision}, where the key is not.");
@@ -90,26 +90,26 @@ fn was_written(history: &History, log: &[Placed], kv: &KeyValue) -> bool {
     if kv.mod_revision <= history.start.revision {
         return history.start.kvs.get(&kv.key).is_none_or(|known| known.mod_revision != kv.mod_revision || known == kv);
     }
-    placed(log, kv.mod_revision).is_some_and(|placed| {
+    placed_revision(log, kv.mod_revision).is_some_and(|placed| {
         // A version with wrong metadata still counts as written if its value was.
         placed.changes.iter().any(|c| c.kv.key == kv.key && c.kv.value == kv.value)
     })
 }
 
-fn placed(log: &[Placed], revision: i64) -> Option<&Placed> {
+fn placed_revision(log: &[Placed], revision: i64) -> Option<&Placed> {
     log.binary_search_by_key(&revision, |placed| placed.revision).ok().map(|at| &log[at])
 }
 
-fn writer(history: &History, log: &[Placed], revision: i64) -> String {
-    match placed(log, revision) {
+fn describe_writer(history: &History, log: &[Placed], revision: i64) -> String {
+    match placed_revision(log, revision) {
         Some(placed) => history.writer_name(placed.writer),
         None => "whoever came before the recording".to_owned(),
     }
 }
 
 /// Says which operation tried to write a version, as a clause that follows "which".
-pub fn author(history: &History, kv: &KeyValue) -> String {
-    let tried = history.operations.iter().position(|operation| puts(&operation.request, kv));
+pub fn describe_attempted_write(history: &History, kv: &KeyValue) -> String {
+    let tried = history.operations.iter().position(|operation| puts_version(&operation.request, kv));
     let Some(n) = tried else { return "nobody wrote".to_owned() };
     let name = history.name(n);
     match &history.operations[n].outcome {
@@ -119,7 +119,7 @@ pub fn author(history: &History, kv: &KeyValue) -> String {
     }
 }
 
-fn puts(request: &Request, kv: &KeyValue) -> bool {
+fn puts_version(request: &Request, kv: &KeyValue) -> bool {
     let same = |put: &Put| put.key == kv.key && put.value == kv.value;
     match request {
         Request::Put(put) => same(put),
@@ -135,15 +135,15 @@ impl fmt::Display for Answer {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Answer::Range(range) => {
-                write!(f, "{} of {}", List(&range.kvs), range.count)?;
+                write!(f, "{} of {}", CommaSeparated(&range.kvs), range.count)?;
                 f.write_str(if range.more { " and more" } else { "" })
             }
             Answer::Put { prev_kv: None } => f.write_str("written"),
             Answer::Put { prev_kv: Some(prev) } => write!(f, "written over {prev}"),
             Answer::Delete { deleted, prev_kvs } if prev_kvs.is_empty() => write!(f, "{deleted} deleted"),
-            Answer::Delete { deleted, prev_kvs } => write!(f, "{deleted} deleted, {}", List(prev_kvs)),
+            Answer::Delete { deleted, prev_kvs } => write!(f, "{deleted} deleted, {}", CommaSeparated(prev_kvs)),
             Answer::Txn { succeeded, answers } => {
-                write!(f, "{} [{}]", if *succeeded { "yes" } else { "no" }, List(answers))
+                write!(f, "{} [{}]", if *succeeded { "yes" } else { "no" }, CommaSeparated(answers))
             }
             Answer::KeepAlive { ttl_seconds } => write!(f, "{ttl_seconds} s"),
             Answer::Done => f.write_str("done"),

@@ -21,7 +21,7 @@ pub struct History {
 
 /// The operation or watch that received a response.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Source {
+pub(crate) enum ResponseSource {
     Operation(usize),
     Watch(usize),
 }
@@ -42,10 +42,10 @@ impl History {
         format!("watch {n} ({}{from}, client {}, {}..)", watch.keys, watch.client, watch.call)
     }
 
-    pub(crate) fn source_name(&self, source: Source) -> String {
+    pub(crate) fn source_name(&self, source: ResponseSource) -> String {
         match source {
-            Source::Operation(n) => self.name(n),
-            Source::Watch(n) => self.watch_name(n),
+            ResponseSource::Operation(n) => self.name(n),
+            ResponseSource::Watch(n) => self.watch_name(n),
         }
     }
 }
@@ -75,9 +75,9 @@ impl History {
 }
 
 /// Displays items separated by commas.
-pub(crate) struct List<'a, T>(pub &'a [T]);
+pub(crate) struct CommaSeparated<'a, T>(pub &'a [T]);
 
-impl<T: fmt::Display> fmt::Display for List<'_, T> {
+impl<T: fmt::Display> fmt::Display for CommaSeparated<'_, T> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         if self.0.is_empty() {
             return f.write_str("nothing");

@@ -47,7 +47,7 @@ impl<'a> Index<'a> {
             versions_seen: HashMap::new(),
             coverages: history.watches.iter().map(Coverage::of).collect(),
             known: BTreeSet::from([last]),
-            compacted: compacted(history),
+            compacted: max_compacted_revision(history),
             timeline,
             last,
         };
@@ -89,11 +89,11 @@ impl<'a> Index<'a> {
     }
 
     /// Returns the first revision from `revision` on that appears in the history.
-    pub fn next_known(&self, revision: i64) -> i64 {
+    pub fn next_known_revision(&self, revision: i64) -> i64 {
         self.known.range(revision..).next().copied().unwrap_or(self.last).min(self.last)
     }
 
-    pub fn at<T>(map: &HashMap<i64, Vec<T>>, revision: i64) -> &[T] {
+    pub fn entries_at<T>(map: &HashMap<i64, Vec<T>>, revision: i64) -> &[T] {
         map.get(&revision).map_or(&[], Vec::as_slice)
     }
 
@@ -104,13 +104,13 @@ impl<'a> Index<'a> {
 
     /// Returns whether an operation may have written this revision, which requires that it was called before the
     /// revision was seen.
-    pub fn may_have_made(&self, n: usize, revision: i64) -> bool {
+    pub fn may_have_written(&self, n: usize, revision: i64) -> bool {
         let call = self.history.operations[n].call;
         self.timeline.newest_before(call).is_none_or(|seen| revision > seen.revision)
     }
 }
 
-fn compacted(history: &History) -> i64 {
+fn max_compacted_revision(history: &History) -> i64 {
     let compactions = history.operations.iter().filter(|op| !matches!(op.outcome, Outcome::Refused(_)));
     let revisions = compactions.filter_map(|op| match op.request {
         Request::Compact { revision } => Some(revision),

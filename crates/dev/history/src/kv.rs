@@ -28,11 +28,11 @@ impl KeyValue {
 
 impl fmt::Display for KeyValue {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let key = Text(&self.key);
+        let key = TruncatedBytes(&self.key);
         if self.is_tombstone() {
             return write!(f, "{key} deleted @{}", self.mod_revision);
         }
-        write!(f, "{key}={} @{}", Text(&self.value), self.mod_revision)?;
+        write!(f, "{key}={} @{}", TruncatedBytes(&self.value), self.mod_revision)?;
         write!(f, " (created @{}, version {}", self.create_revision, self.version)?;
         if self.lease != 0 {
             write!(f, ", lease {}", self.lease)?;
@@ -71,8 +71,8 @@ impl Keys {
 impl fmt::Display for Keys {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Keys::One(key) => write!(f, "{}", Text(key)),
-            Keys::Prefix(prefix) => write!(f, "{}*", Text(prefix)),
+            Keys::One(key) => write!(f, "{}", TruncatedBytes(key)),
+            Keys::Prefix(prefix) => write!(f, "{}*", TruncatedBytes(prefix)),
         }
     }
 }
@@ -86,11 +86,11 @@ pub struct Event {
 }
 
 /// Displays bytes in a message, truncated if they are long.
-pub(crate) struct Text<'a>(pub &'a [u8]);
+pub(crate) struct TruncatedBytes<'a>(pub &'a [u8]);
 
 const MAX_SHOWN_BYTES: usize = 40;
 
-impl fmt::Display for Text<'_> {
+impl fmt::Display for TruncatedBytes<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let shown = &self.0[..self.0.len().min(MAX_SHOWN_BYTES)];
         write!(f, "{}", shown.escape_ascii())?;

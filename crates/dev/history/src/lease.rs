@@ -55,11 +55,11 @@ impl Leases {
             _ => {}
         }
         let Some((revision, answer)) = operation.answered() else { return };
-        for lease in attachments(&operation.request, answer) {
-            self.used(lease, revision);
+        for lease in attached_leases(&operation.request, answer) {
+            self.record_use(lease, revision);
         }
         for kv in answer.versions_seen() {
-            self.used(kv.lease, kv.mod_revision);
+            self.record_use(kv.lease, kv.mod_revision);
         }
     }
 
@@ -67,13 +67,13 @@ impl Leases {
         self.by_id.entry(id).or_default()
     }
 
-    fn used(&mut self, id: i64, revision: i64) {
+    fn record_use(&mut self, id: i64, revision: i64) {
         let lease = self.lease(id);
         lease.last_used = lease.last_used.max(revision);
     }
 
     /// Returns the lease, unless it was granted more than once.
-    fn checked(&self, id: i64) -> Option<&Lease> {
+    fn lease_granted_once(&self, id: i64) -> Option<&Lease> {
         let lease = self.by_id.get(&id)?;
         let begins = lease.grants.len() + usize::from(self.start.contains(&id));
         (begins <= 1).then_some(lease)
@@ -82,12 +82,12 @@ impl Leases {
     /// Returns why a key cannot have been attached to a lease at `revision`, or `None` if it can.
     pub fn attachment_error(&self, history: &History, timeline: &Timeline, id: i64, revision: i64) -> Option<String> {
         let none = Lease::default();
-        let lease = if self.by_id.contains_key(&id) { self.checked(id)? } else { &none };
+        let lease = if self.by_id.contains_key(&id) { self.lease_granted_once(id)? } else { &none };
         if !self.start.contains(&id) {
             let Some(&grant) = lease.grants.first() else {
                 return Some("nobody was granted".to_owned());
             };
-            if revision <= granted_after(history, timeline, grant) {
+            if revision <= earliest_grant_revision(history, timeline, grant) {
                 return Some(format!("was granted only later, by {}", history.name(grant)));
             }
         }
@@ -98,7 +98,7 @@ impl Leases {
     /// Returns whether a lease may have ended at `revision` without an acknowledged revocation. No later operation may
     /// have found it alive.
     pub fn may_have_ended(&self, history: &History, timeline: &Timeline, id: i64, revision: i64) -> bool {
-        let Some(lease) = self.checked(id) else { return true };
+        let Some(lease) = self.lease_granted_once(id) else { return true };
         let revoked = lease.revocations.iter().any(|n| answered_at(history, *n) >= revision);
         let seen = timeline.first_seen(revision).map_or(u64::MAX, |seen| seen.at);
         let renewed = lease.renewals.iter().any(|n| history.operations[*n].call > seen);
@@ -107,7 +107,7 @@ impl Leases {
 
     /// Returns a grant or renewal whose TTL had not passed when the lease expired at `revision`.
     pub fn unexpired_renewal(&self, history: &History, timeline: &Timeline, id: i64, revision: i64) -> Option<usize> {
-        let lease = self.checked(id)?;
+        let lease = self.lease_granted_once(id)?;
         let seen = timeline.first_seen(revision)?.at;
         let begun = lease.grants.iter().filter(|n| history.operations[**n].answered().is_some());
         begun.chain(&lease.renewals).copied().find(|n| {
@@ -123,7 +123,7 @@ impl Leases {
         ids.sort_unstable();
         let mut violations = Vec::new();
         for id in ids {
-            let Some(lease) = self.checked(id) else { continue };
+            let Some(lease) = self.lease_granted_once(id) else { continue };
             let grant = lease.grants.first();
             if grant.is_none() && !self.start.contains(&id) {
                 let found = lease.renewals.iter().chain(&lease.revocations);
@@ -133,16 +133,16 @@ impl Leases {
                 continue;
             }
             if let Some(&grant) = grant {
-                violations.extend(too_early(history, timeline, lease, grant));
+                violations.extend(check_use_before_grant(history, timeline, lease, grant));
             }
-            violations.extend(too_late(history, lease));
+            violations.extend(check_use_after_revoke(history, lease));
         }
         violations
     }
 }
 
 /// Returns the earliest revision after which a lease can have been granted.
-fn granted_after(history: &History, timeline: &Timeline, grant: usize) -> i64 {
+fn earliest_grant_revision(history: &History, timeline: &Timeline, grant: usize) -> i64 {
     let operation = &history.operations[grant];
     match operation.answered() {
         Some((revision, _)) => revision,
@@ -150,11 +150,11 @@ fn granted_after(history: &History, timeline: &Timeline, grant: usize) -> i64 {
     }
 }
 
-fn too_early(history: &History, timeline: &Timeline, lease: &Lease, grant: usize) -> Vec<Violation> {
+fn check_use_before_grant(history: &History, timeline: &Timeline, lease: &Lease, grant: usize) -> Vec<Violation> {
     let early_answer = |n: &usize| {
         let found = &history.operations[*n];
         let ends = matches!(found.request, Request::LeaseRevoke { .. });
-        let older = ends && answered_at(history, *n) < granted_after(history, timeline, grant);
+        let older = ends && answered_at(history, *n) < earliest_grant_revision(history, timeline, grant);
         older || found.ret < history.operations[grant].call
     };
     let early = lease.renewals.iter().chain(&lease.revocations).filter(|n| early_answer(n));
@@ -162,7 +162,7 @@ fn too_early(history: &History, timeline: &Timeline, lease: &Lease, grant: usize
     early.map(|n| violation(sentence(*n))).collect()
 }
 
-fn too_late(history: &History, lease: &Lease) -> Vec<Violation> {
+fn check_use_after_revoke(history: &History, lease: &Lease) -> Vec<Violation> {
     let mut violations = Vec::new();
     let after = |n: usize, end: usize| history.operations[n].call > history.operations[end].ret;
     for &end in &lease.revocations {
@@ -195,7 +195,7 @@ fn granted_seconds(operation: &Operation) -> u64 {
 }
 
 /// The leases that an answered request attached keys to.
-fn attachments(request: &Request, answer: &Answer) -> Vec<i64> {
+fn attached_leases(request: &Request, answer: &Answer) -> Vec<i64> {
     match (request, answer) {
         (Request::Put(put), _) if put.lease != 0 => vec![put.lease],
         (Request::Txn(txn), Answer::Txn { succeeded, .. }) => {

@@ -4,7 +4,7 @@ use std::fmt;
 
 use bytes::Bytes;
 
-use crate::kv::{KeyValue, Keys, Text};
+use crate::kv::{KeyValue, Keys, TruncatedBytes};
 
 /// Which state a range reads.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -224,7 +224,7 @@ impl fmt::Display for Request {
 }
 
 fn write_put(f: &mut fmt::Formatter<'_>, put: &Put) -> fmt::Result {
-    write!(f, "put {}={}", Text(&put.key), Text(&put.value))?;
+    write!(f, "put {}={}", TruncatedBytes(&put.key), TruncatedBytes(&put.value))?;
     if put.lease != 0 {
         write!(f, " on lease {}", put.lease)?;
     }
@@ -234,7 +234,7 @@ fn write_put(f: &mut fmt::Formatter<'_>, put: &Put) -> fmt::Result {
 fn write_txn(f: &mut fmt::Formatter<'_>, txn: &Txn) -> fmt::Result {
     f.write_str("txn on")?;
     for compare in &txn.compare {
-        write!(f, " {}", Text(&compare.key))?;
+        write!(f, " {}", TruncatedBytes(&compare.key))?;
     }
     for (word, ops) in [(" then", &txn.success), (" else", &txn.failure)] {
         for op in ops {

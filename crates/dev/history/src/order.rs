@@ -7,18 +7,18 @@ use crate::violation::{Kind, Violation};
 
 pub fn check(index: &Index<'_>) -> Vec<Violation> {
     let history = index.history;
-    let mut violations = duplicates(index);
+    let mut violations = check_duplicate_revisions(index);
     for (n, operation) in history.operations.iter().enumerate() {
         let Some((revision, _)) = operation.answered() else { continue };
-        violations.extend(real_time(index, n, operation, revision));
+        violations.extend(check_real_time_order(index, n, operation, revision));
         if let Request::Range(_, At::Revision(at)) = operation.request {
-            violations.extend(past_read(history, n, at, revision));
+            violations.extend(check_past_read(history, n, at, revision));
         }
     }
     violations
 }
 
-fn duplicates(index: &Index<'_>) -> Vec<Violation> {
+fn check_duplicate_revisions(index: &Index<'_>) -> Vec<Violation> {
     let mut violations = Vec::new();
     for (revision, claims) in &index.claims {
         let [first, others @ ..] = &claims[..] else { continue };
@@ -33,7 +33,7 @@ fn duplicates(index: &Index<'_>) -> Vec<Violation> {
 
 /// Checks real-time order. A write's revision must be greater than every revision that was returned before its call,
 /// and a linearizable read's must not be less.
-fn real_time(index: &Index<'_>, n: usize, operation: &Operation, revision: i64) -> Option<Violation> {
+fn check_real_time_order(index: &Index<'_>, n: usize, operation: &Operation, revision: i64) -> Option<Violation> {
     let history = index.history;
     let writes = index.claims.get(&revision).is_some_and(|claims| claims.contains(&n));
     if revision < history.start.revision + i64::from(writes) {
@@ -55,7 +55,7 @@ fn real_time(index: &Index<'_>, n: usize, operation: &Operation, revision: i64) 
     Some(Violation { kind, text })
 }
 
-fn past_read(history: &History, n: usize, at: i64, revision: i64) -> Option<Violation> {
+fn check_past_read(history: &History, n: usize, at: i64, revision: i64) -> Option<Violation> {
     let name = history.name(n);
     if at > revision {
         let text = format!("{name} reads revision {at}, which did not exist yet at revision {revision}.");

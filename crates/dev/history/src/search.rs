@@ -20,7 +20,7 @@ use crate::violation::{Kind, MAX_VIOLATIONS, Violation};
 /// The most revisions that are placed, including backtracked ones, before the search gives up.
 pub const MAX_STEPS: usize = 500_000;
 
-pub(crate) enum Found {
+pub(crate) enum SearchResult {
     /// Every revision has a writer, and all checks pass.
     Explained,
     /// No assignment of writers explains the history. This one explains the most revisions.
@@ -30,14 +30,14 @@ pub(crate) enum Found {
 }
 
 /// A revision that had several candidate writers.
-struct Choice {
+struct BacktrackPoint {
     /// The length of the log before the choice.
     depth: usize,
     /// The remaining candidates, with the best last.
     rest: Vec<Writer>,
 }
 
-pub(crate) struct Search<'a> {
+pub(crate) struct WriterSearch<'a> {
     index: &'a Index<'a>,
     state: State,
     log: Vec<Placed>,
@@ -45,27 +45,27 @@ pub(crate) struct Search<'a> {
     used: HashSet<usize>,
 }
 
-impl<'a> Search<'a> {
-    pub fn new(index: &'a Index<'a>) -> Search<'a> {
-        Search { index, state: index.history.start.clone(), log: Vec::new(), used: HashSet::new() }
+impl<'a> WriterSearch<'a> {
+    pub fn new(index: &'a Index<'a>) -> WriterSearch<'a> {
+        WriterSearch { index, state: index.history.start.clone(), log: Vec::new(), used: HashSet::new() }
     }
 
-    pub fn find(mut self, max_steps: usize) -> Found {
-        if !verify::reads(self.index, &mut self.state, &[]).is_empty() {
-            return Found::Impossible(Vec::new());
+    pub fn find_writers(mut self, max_steps: usize) -> SearchResult {
+        if !verify::check_reads(self.index, &mut self.state, &[]).is_empty() {
+            return SearchResult::Impossible(Vec::new());
         }
         let mut furthest = Vec::new();
-        let mut choices: Vec<Choice> = Vec::new();
+        let mut choices: Vec<BacktrackPoint> = Vec::new();
         let mut candidates = self.candidates();
         for _ in 0..max_steps {
             if self.state.revision >= self.index.last {
-                return Found::Explained;
+                return SearchResult::Explained;
             }
             if let Some(writer) = candidates.pop() {
                 let depth = self.log.len();
-                if self.place(writer).is_empty() {
+                if self.assign_next_revision(writer).is_empty() {
                     if !candidates.is_empty() {
-                        choices.push(Choice { depth, rest: candidates });
+                        choices.push(BacktrackPoint { depth, rest: candidates });
                     }
                     candidates = self.candidates();
                     continue;
@@ -76,28 +76,28 @@ impl<'a> Search<'a> {
                 if self.log.len() > furthest.len() {
                     furthest = self.log.iter().map(|placed| placed.writer).collect();
                 }
-                let Some(choice) = choices.pop() else { return Found::Impossible(furthest) };
+                let Some(choice) = choices.pop() else { return SearchResult::Impossible(furthest) };
                 while self.log.len() > choice.depth {
                     self.backtrack();
                 }
                 candidates = choice.rest;
             }
         }
-        Found::Undecided
+        SearchResult::Undecided
     }
 
     /// Replays the history along `path`, continues with the best candidates, and returns the violations.
     pub fn replay(mut self, path: &[Writer]) -> Vec<Violation> {
-        let mut violations = verify::reads(self.index, &mut self.state, &[]);
+        let mut violations = verify::check_reads(self.index, &mut self.state, &[]);
         for writer in path {
-            violations.extend(self.place(*writer));
+            violations.extend(self.assign_next_revision(*writer));
         }
         while self.state.revision < self.index.last && violations.len() < MAX_VIOLATIONS {
             let candidates = self.candidates();
             let best = self.fewest_violations(&candidates);
             violations.extend(match best {
-                Some(writer) => self.place(writer),
-                None => self.unexplained(),
+                Some(writer) => self.assign_next_revision(writer),
+                None => self.report_unexplained_revision(),
             });
         }
         violations
@@ -114,8 +114,8 @@ impl<'a> Search<'a> {
         }
         let mut candidates = self.unclaimed_writers(revision);
         // A revocation's response does not say whether it created its revision.
-        for &n in Index::at(&self.index.revocations, revision) {
-            if self.index.may_have_made(n, revision) && self.try_writer(Writer::Answered(n)).is_some() {
+        for &n in Index::entries_at(&self.index.revocations, revision) {
+            if self.index.may_have_written(n, revision) && self.try_writer(Writer::Answered(n)).is_some() {
                 candidates.push(Writer::Answered(n));
             }
         }
@@ -135,24 +135,25 @@ impl<'a> Search<'a> {
         for &n in index.unanswered.iter().rev() {
             let request = &index.history.operations[n].request;
             // Identical requests are interchangeable, so try only one.
-            if self.used.contains(&n) || tried.contains(&request) || !self.may_fill(n, revision) {
+            if self.used.contains(&n) || tried.contains(&request) || !self.may_be_writer(n, revision) {
                 continue;
             }
             tried.push(request);
             candidates.push(Writer::Unanswered(n));
         }
-        candidates
-            .retain(|writer| self.try_writer(*writer).is_some_and(|changes| fits(index, revision, *writer, &changes)));
+        candidates.retain(|writer| {
+            self.try_writer(*writer).is_some_and(|changes| matches_observations(index, revision, *writer, &changes))
+        });
         candidates
     }
 
-    fn may_fill(&self, n: usize, revision: i64) -> bool {
+    fn may_be_writer(&self, n: usize, revision: i64) -> bool {
         let index = self.index;
         let may_end = match index.history.operations[n].request {
             Request::LeaseRevoke { id } => index.leases.may_have_ended(index.history, &index.timeline, id, revision),
             _ => true,
         };
-        may_end && index.may_have_made(n, revision)
+        may_end && index.may_have_written(n, revision)
     }
 
     /// Returns the changes that a writer would make now, or `None` if it would make none.
@@ -166,12 +167,12 @@ impl<'a> Search<'a> {
         match writer {
             Writer::Answered(n) | Writer::Unanswered(n) => self.state.apply(&self.index.history.operations[n].request),
             Writer::Expired(id) => self.state.apply(&Request::LeaseRevoke { id }),
-            Writer::Nobody => (Answer::Done, self.state.adopt(Vec::new())),
+            Writer::Nobody => (Answer::Done, self.state.apply_versions(Vec::new())),
         }
     }
 
     /// Assigns the next revision to a writer, and returns the resulting violations.
-    fn place(&mut self, writer: Writer) -> Vec<Violation> {
+    fn assign_next_revision(&mut self, writer: Writer) -> Vec<Violation> {
         let revision = self.state.revision + 1;
         let (answer, changes) = self.execute(writer);
         // A writer that changes nothing is a violation, but the revision is used in any case.
@@ -195,7 +196,7 @@ impl<'a> Search<'a> {
     fn fewest_violations(&mut self, candidates: &[Writer]) -> Option<Writer> {
         let mut best = None;
         for writer in candidates.iter().rev() {
-            let wrong = self.place(*writer).len();
+            let wrong = self.assign_next_revision(*writer).len();
             self.backtrack();
             if best.is_none_or(|(least, _)| wrong < least) {
                 best = Some((wrong, *writer));
@@ -206,20 +207,20 @@ impl<'a> Search<'a> {
 
     /// Reports that nothing can have written the next revision. The versions that were seen from it are adopted, so
     /// that the rest can be checked.
-    fn unexplained(&mut self) -> Vec<Violation> {
+    fn report_unexplained_revision(&mut self) -> Vec<Violation> {
         let revision = self.state.revision + 1;
-        let known = self.index.next_known(revision);
+        let known = self.index.next_known_revision(revision);
         if known > revision {
             self.state.revision = known - 1;
             let text = format!("Revisions {revision} to {} were made by nobody.", known - 1);
             return vec![Violation { kind: Kind::UnexplainedRevision, text }];
         }
-        let seen = self.evidence(revision);
+        let seen = self.observed_versions(revision);
         let mut text = format!("Revision {revision} was made by nobody");
         if let Some((kv, who)) = seen.first() {
-            text += &format!(": {who} shows {kv}, which {}", explain::author(self.index.history, kv));
+            text += &format!(": {who} shows {kv}, which {}", explain::describe_attempted_write(self.index.history, kv));
         }
-        let changes = self.state.adopt(seen.into_iter().map(|(kv, _)| kv).collect());
+        let changes = self.state.apply_versions(seen.into_iter().map(|(kv, _)| kv).collect());
         self.log.push(Placed { revision, writer: Writer::Nobody, answer: Answer::Done, changes });
         let mut violations = vec![Violation { kind: Kind::UnexplainedRevision, text: text + "." }];
         violations.extend(verify::verify(self.index, &mut self.state, &self.log));
@@ -227,13 +228,13 @@ impl<'a> Search<'a> {
     }
 
     /// Returns the versions that were seen from a revision, one per key, with the operation or watch that saw each.
-    fn evidence(&self, revision: i64) -> Vec<(KeyValue, String)> {
+    fn observed_versions(&self, revision: i64) -> Vec<(KeyValue, String)> {
         let (index, history) = (self.index, self.index.history);
         let mut evidence: Vec<(KeyValue, String)> = Vec::new();
         let versions_seen =
-            Index::at(&index.versions_seen, revision).iter().map(|(kv, n)| ((*kv).clone(), history.name(*n)));
+            Index::entries_at(&index.versions_seen, revision).iter().map(|(kv, n)| ((*kv).clone(), history.name(*n)));
         let watches = index.coverages.iter().enumerate();
-        let events = watches.flat_map(|(n, coverage)| coverage.at(revision).iter().map(move |event| (n, event)));
+        let events = watches.flat_map(|(n, coverage)| coverage.events_at(revision).iter().map(move |event| (n, event)));
         for (kv, who) in events.map(|(n, event)| (event.kv.clone(), history.watch_name(n))).chain(versions_seen) {
             if evidence.iter().all(|(known, _)| known.key != kv.key) {
                 evidence.push((kv, who));
@@ -244,8 +245,8 @@ impl<'a> Search<'a> {
 }
 
 /// Returns whether `changes` match what reads and watches show of a revision.
-fn fits(index: &Index<'_>, revision: i64, writer: Writer, changes: &[Event]) -> bool {
-    let seen = Index::at(&index.versions_seen, revision);
+fn matches_observations(index: &Index<'_>, revision: i64, writer: Writer, changes: &[Event]) -> bool {
+    let seen = Index::entries_at(&index.versions_seen, revision);
     seen.iter().all(|(kv, _)| changes.iter().any(|change| change.kv == **kv))
-        && verify::watches(index, revision, writer, changes).is_empty()
+        && verify::check_watches(index, revision, writer, changes).is_empty()
 }

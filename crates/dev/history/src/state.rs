@@ -28,7 +28,7 @@ impl State {
     /// Applies a request, and returns its response and changes. It does not check that leases exist: a put always
     /// succeeds, and a revocation deletes the attached keys.
     pub fn apply(&mut self, request: &Request) -> (Answer, Vec<Event>) {
-        let mut write = Write { revision: self.revision + 1, state: self, changes: Vec::new() };
+        let mut write = Transaction { revision: self.revision + 1, state: self, changes: Vec::new() };
         let answer = match request {
             Request::Range(range, _) => Answer::Range(write.state.range(range)),
             Request::Put(put) => write.put(put),
@@ -59,8 +59,8 @@ impl State {
     }
 
     /// Applies versions as one transaction, without a request.
-    pub fn adopt(&mut self, kvs: Vec<KeyValue>) -> Vec<Event> {
-        let mut write = Write { revision: self.revision + 1, state: self, changes: Vec::new() };
+    pub fn apply_versions(&mut self, kvs: Vec<KeyValue>) -> Vec<Event> {
+        let mut write = Transaction { revision: self.revision + 1, state: self, changes: Vec::new() };
         for kv in kvs {
             write.push(kv);
         }
@@ -90,7 +90,7 @@ impl State {
     }
 
     /// Returns one of the keys that are attached to this lease, if there are any.
-    pub fn attached(&self, lease: i64) -> Option<&KeyValue> {
+    pub fn key_with_lease(&self, lease: i64) -> Option<&KeyValue> {
         self.kvs.values().find(|kv| kv.lease == lease)
     }
 
@@ -99,7 +99,7 @@ impl State {
         self.kvs.range(from).take_while(|(key, _)| keys.contains(key)).map(|(_, kv)| kv)
     }
 
-    fn holds(&self, compare: &Compare) -> bool {
+    fn evaluate_compare(&self, compare: &Compare) -> bool {
         let found = self.kvs.get(&compare.key);
         let absent = KeyValue::default();
         let kv = found.unwrap_or(&absent);
@@ -121,13 +121,13 @@ impl State {
 }
 
 /// A transaction in progress. Its reads see its own changes.
-struct Write<'a> {
+struct Transaction<'a> {
     state: &'a mut State,
     revision: i64,
     changes: Vec<Event>,
 }
 
-impl Write<'_> {
+impl Transaction<'_> {
     fn push(&mut self, kv: KeyValue) {
         let key = kv.key.clone();
         let prev_kv =
@@ -158,7 +158,7 @@ impl Write<'_> {
     }
 
     fn txn(&mut self, txn: &Txn) -> Answer {
-        let succeeded = txn.compare.iter().all(|compare| self.state.holds(compare));
+        let succeeded = txn.compare.iter().all(|compare| self.state.evaluate_compare(compare));
         let ops = if succeeded { &txn.success } else { &txn.failure };
         let answers = ops.iter().map(|op| match op {
             TxnOp::Range(range) => Answer::Range(self.state.range(range)),

@@ -8,14 +8,14 @@ use std::collections::HashSet;
 use bytes::Bytes;
 
 use crate::history::History;
-use crate::kv::{Event, Text};
+use crate::kv::{Event, TruncatedBytes};
 use crate::violation::{Kind, Violation};
 use crate::watch::{Message, Response, Watch};
 
 pub fn check(history: &History) -> Vec<Violation> {
     let mut violations = Vec::new();
     for (n, watch) in history.watches.iter().enumerate() {
-        let mut stream = Stream::new(watch);
+        let mut stream = WatchChecker::new(watch);
         for response in &watch.responses {
             stream.receive(response);
         }
@@ -27,7 +27,7 @@ pub fn check(history: &History) -> Vec<Violation> {
 }
 
 /// The state of the check of one watch.
-struct Stream<'a> {
+struct WatchChecker<'a> {
     watch: &'a Watch,
     from: i64,
     created: bool,
@@ -44,9 +44,9 @@ struct Stream<'a> {
     found: Vec<(Kind, String)>,
 }
 
-impl<'a> Stream<'a> {
-    fn new(watch: &'a Watch) -> Stream<'a> {
-        Stream {
+impl<'a> WatchChecker<'a> {
+    fn new(watch: &'a Watch) -> WatchChecker<'a> {
+        WatchChecker {
             watch,
             from: watch.from().unwrap_or(0),
             created: false,
@@ -70,9 +70,9 @@ impl<'a> Stream<'a> {
                 self.report(Kind::Protocol, format!("it was created a second time at {at}"));
             }
             Message::Created => self.created = true,
-            Message::Events { events, fragment } => self.events(response, events, *fragment),
-            Message::Progress => self.progress(response),
-            Message::Canceled { compact_revision } => self.cancel(*compact_revision),
+            Message::Events { events, fragment } => self.check_events(response, events, *fragment),
+            Message::Progress => self.check_progress(response),
+            Message::Canceled { compact_revision } => self.check_cancellation(*compact_revision),
         }
     }
 
@@ -80,7 +80,7 @@ impl<'a> Stream<'a> {
         self.found.push((kind, what));
     }
 
-    fn events(&mut self, response: &Response, events: &'a [Event], fragment: bool) {
+    fn check_events(&mut self, response: &Response, events: &'a [Event], fragment: bool) {
         if !self.created {
             self.report(Kind::Protocol, format!("events came at {} before it was created", response.at));
         }
@@ -96,7 +96,7 @@ impl<'a> Stream<'a> {
         // The newest revision of the earlier complete responses, which must not get further events.
         let closed = if self.open { 0 } else { self.newest };
         for event in events {
-            self.event(event, closed);
+            self.check_event(event, closed);
             if event.kv.mod_revision > response.revision {
                 let what = format!("{} came in a response of revision {}", event.kv, response.revision);
                 self.report(Kind::WrongEvent, what);
@@ -105,7 +105,7 @@ impl<'a> Stream<'a> {
         self.open = fragment;
     }
 
-    fn event(&mut self, event: &'a Event, closed: i64) {
+    fn check_event(&mut self, event: &'a Event, closed: i64) {
         let revision = event.kv.mod_revision;
         if !self.seen.insert((revision, &event.kv.key)) {
             self.report(Kind::Duplicated, format!("{} came twice", event.kv));
@@ -121,11 +121,11 @@ impl<'a> Stream<'a> {
             self.report(Kind::BookmarkBroken, what);
         }
         self.newest = self.newest.max(revision);
-        self.filters(event);
+        self.check_filters(event);
     }
 
-    fn filters(&mut self, event: &Event) {
-        let key = Text(&event.kv.key);
+    fn check_filters(&mut self, event: &Event) {
+        let key = TruncatedBytes(&event.kv.key);
         if !self.watch.keys.contains(&event.kv.key) {
             self.report(Kind::Unwanted, format!("{} is not of its keys", event.kv));
         } else if !self.watch.wants(event) {
@@ -136,7 +136,7 @@ impl<'a> Stream<'a> {
         }
     }
 
-    fn progress(&mut self, response: &Response) {
+    fn check_progress(&mut self, response: &Response) {
         if response.revision < self.newest.max(self.bookmark) {
             let newest = self.newest.max(self.bookmark);
             let what = format!("a progress notification of revision {} followed revision {newest}", response.revision);
@@ -147,7 +147,7 @@ impl<'a> Stream<'a> {
 
     /// Checks a cancellation. After a compaction, the compact revision must be beyond the watch's position, because
     /// otherwise no event was lost.
-    fn cancel(&mut self, compact_revision: i64) {
+    fn check_cancellation(&mut self, compact_revision: i64) {
         self.canceled = true;
         let next = self.from.max(self.newest + 1);
         if compact_revision > 0 && compact_revision <= next {

@@ -11,34 +11,34 @@
 //! first_seen(6)     = #2 at 20 the write of revision 6 was called by time 20
 //! ```
 
-use crate::history::{History, Source};
+use crate::history::{History, ResponseSource};
 use crate::watch::{Message, Response};
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Observation {
+pub struct RevisionObservation {
     pub at: u64,
     pub revision: i64,
-    pub source: Source,
+    pub source: ResponseSource,
 }
 
 pub struct Timeline {
     /// The newest revision that was received until each time, sorted by time.
-    newest: Vec<(u64, Observation)>,
+    newest: Vec<(u64, RevisionObservation)>,
     /// The first response with each revision or a later one, sorted by revision.
-    first: Vec<(i64, Observation)>,
+    first: Vec<(i64, RevisionObservation)>,
 }
 
 impl Timeline {
     pub fn of(history: &History) -> Timeline {
         let mut observations = observations(history);
         observations.sort_by_key(|s| s.at);
-        let mut newest: Vec<(u64, Observation)> = Vec::with_capacity(observations.len());
+        let mut newest: Vec<(u64, RevisionObservation)> = Vec::with_capacity(observations.len());
         for observation in &observations {
             let best = newest.last().map(|(_, best)| *best).filter(|best| best.revision >= observation.revision);
             newest.push((observation.at, best.unwrap_or(*observation)));
         }
         observations.sort_by_key(|s| s.revision);
-        let mut first: Vec<(i64, Observation)> = Vec::with_capacity(observations.len());
+        let mut first: Vec<(i64, RevisionObservation)> = Vec::with_capacity(observations.len());
         for observation in observations.iter().rev() {
             let best = first.last().map(|(_, best)| *best).filter(|best| best.at <= observation.at);
             first.push((observation.revision, best.unwrap_or(*observation)));
@@ -48,13 +48,13 @@ impl Timeline {
     }
 
     /// The newest revision that was received before this time.
-    pub fn newest_before(&self, time: u64) -> Option<Observation> {
+    pub fn newest_before(&self, time: u64) -> Option<RevisionObservation> {
         let before = self.newest.partition_point(|(at, _)| *at < time);
         before.checked_sub(1).map(|last| self.newest[last].1)
     }
 
     /// The first proof that a revision exists.
-    pub fn first_seen(&self, revision: i64) -> Option<Observation> {
+    pub fn first_seen(&self, revision: i64) -> Option<RevisionObservation> {
         let older = self.first.partition_point(|(known, _)| *known < revision);
         self.first.get(older).map(|(_, observation)| *observation)
     }
@@ -64,19 +64,23 @@ impl Timeline {
     }
 }
 
-fn observations(history: &History) -> Vec<Observation> {
+fn observations(history: &History) -> Vec<RevisionObservation> {
     let mut observations = Vec::new();
     for (n, operation) in history.operations.iter().enumerate() {
         if let Some((revision, _)) = operation.answered() {
-            observations.push(Observation { at: operation.ret, revision, source: Source::Operation(n) });
+            observations.push(RevisionObservation {
+                at: operation.ret,
+                revision,
+                source: ResponseSource::Operation(n),
+            });
         }
     }
     for (n, watch) in history.watches.iter().enumerate() {
         for response in &watch.responses {
-            observations.push(Observation {
+            observations.push(RevisionObservation {
                 at: response.at,
                 revision: newest_revision(response),
-                source: Source::Watch(n),
+                source: ResponseSource::Watch(n),
             });
         }
     }

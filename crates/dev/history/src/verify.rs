@@ -3,7 +3,7 @@
 use crate::explain;
 use crate::history::{History, Writer};
 use crate::index::Index;
-use crate::kv::{Event, KeyValue, Text};
+use crate::kv::{Event, KeyValue, TruncatedBytes};
 use crate::operation::Request;
 use crate::placed::Placed;
 use crate::state::State;
@@ -12,18 +12,18 @@ use crate::watch::Coverage;
 
 /// Checks the newest revision of `log`. `state` is the result of applying `log`.
 pub fn verify(index: &Index<'_>, state: &mut State, log: &[Placed]) -> Vec<Violation> {
-    let Some(placed) = log.last() else { return reads(index, state, log) };
+    let Some(placed) = log.last() else { return check_reads(index, state, log) };
     let mut violations = Vec::new();
-    violations.extend(writer(index, placed));
-    violations.extend(attachments(index, log, placed));
-    violations.extend(revocations(index, state));
-    violations.extend(reads(index, state, log));
-    violations.extend(watches(index, placed.revision, placed.writer, &placed.changes));
+    violations.extend(check_writer(index, placed));
+    violations.extend(check_lease_attachments(index, log, placed));
+    violations.extend(check_revocations(index, state));
+    violations.extend(check_reads(index, state, log));
+    violations.extend(check_watches(index, placed.revision, placed.writer, &placed.changes));
     violations
 }
 
 /// Checks that the writer got the model's response, or that an expiry was not too early.
-fn writer(index: &Index<'_>, placed: &Placed) -> Option<Violation> {
+fn check_writer(index: &Index<'_>, placed: &Placed) -> Option<Violation> {
     let history = index.history;
     match placed.writer {
         Writer::Answered(n) if placed.changes.is_empty() => {
@@ -45,12 +45,12 @@ fn writer(index: &Index<'_>, placed: &Placed) -> Option<Violation> {
 }
 
 /// Checks that keys are attached only to leases that exist.
-fn attachments(index: &Index<'_>, log: &[Placed], placed: &Placed) -> Vec<Violation> {
+fn check_lease_attachments(index: &Index<'_>, log: &[Placed], placed: &Placed) -> Vec<Violation> {
     let history = index.history;
     let mut violations = Vec::new();
     for kv in placed.changes.iter().map(|change| &change.kv).filter(|kv| kv.lease != 0) {
         let why = index.leases.attachment_error(history, &index.timeline, kv.lease, placed.revision);
-        let why = why.or_else(|| ended_unanswered(history, log, kv.lease));
+        let why = why.or_else(|| describe_lease_end(history, log, kv.lease));
         if let Some(why) = why {
             let who = history.writer_name(placed.writer);
             let text = format!("{kv} was attached by {who} to a lease that {why}.");
@@ -60,7 +60,7 @@ fn attachments(index: &Index<'_>, log: &[Placed], placed: &Placed) -> Vec<Violat
     violations
 }
 
-fn ended_unanswered(history: &History, log: &[Placed], lease: i64) -> Option<String> {
+fn describe_lease_end(history: &History, log: &[Placed], lease: i64) -> Option<String> {
     let granted_again =
         |n: usize| matches!(history.operations[n].request, Request::LeaseGrant { id, .. } if id == lease);
     let ended = log.iter().find(|placed| match placed.writer {
@@ -75,11 +75,11 @@ fn ended_unanswered(history: &History, log: &[Placed], lease: i64) -> Option<Str
 }
 
 /// Checks that no key outlives its lease.
-fn revocations(index: &Index<'_>, state: &State) -> Vec<Violation> {
+fn check_revocations(index: &Index<'_>, state: &State) -> Vec<Violation> {
     let mut violations = Vec::new();
-    for &n in Index::at(&index.revocations, state.revision) {
+    for &n in Index::entries_at(&index.revocations, state.revision) {
         let Request::LeaseRevoke { id } = index.history.operations[n].request else { continue };
-        if let Some(kv) = state.attached(id) {
+        if let Some(kv) = state.key_with_lease(id) {
             let text = format!("{kv} is still there after {}.", index.history.name(n));
             violations.push(Violation { kind: Kind::LeaseBroken, text });
         }
@@ -88,9 +88,9 @@ fn revocations(index: &Index<'_>, state: &State) -> Vec<Violation> {
 }
 
 /// Checks that every read at this revision returned this state.
-pub fn reads(index: &Index<'_>, state: &mut State, log: &[Placed]) -> Vec<Violation> {
+pub fn check_reads(index: &Index<'_>, state: &mut State, log: &[Placed]) -> Vec<Violation> {
     let mut violations = Vec::new();
-    for &n in Index::at(&index.reads, state.revision) {
+    for &n in Index::entries_at(&index.reads, state.revision) {
         let operation = &index.history.operations[n];
         let Some((_, told)) = operation.answered() else { continue };
         let (expected, changes) = state.apply(&operation.request);
@@ -103,15 +103,15 @@ pub fn reads(index: &Index<'_>, state: &mut State, log: &[Placed]) -> Vec<Violat
 }
 
 /// Checks that every watch got exactly its events of this revision.
-pub fn watches(index: &Index<'_>, revision: i64, writer: Writer, changes: &[Event]) -> Vec<Violation> {
+pub fn check_watches(index: &Index<'_>, revision: i64, writer: Writer, changes: &[Event]) -> Vec<Violation> {
     let mut violations = Vec::new();
     for (n, coverage) in index.coverages.iter().enumerate() {
-        let got = coverage.at(revision);
+        let got = coverage.events_at(revision);
         if got.is_empty() && !coverage.covers(revision) {
             continue;
         }
         let wanted: Vec<&Event> = changes.iter().filter(|change| coverage.watch.wants(change)).collect();
-        if matches(index, coverage, &wanted, got) {
+        if events_match(index, coverage, &wanted, got) {
             continue;
         }
         let found = difference(index, coverage, &wanted, got);
@@ -123,7 +123,7 @@ pub fn watches(index: &Index<'_>, revision: i64, writer: Writer, changes: &[Even
 }
 
 /// The fast path for events in the model's order. The server may order the events of one revision differently.
-fn matches(index: &Index<'_>, coverage: &Coverage<'_>, wanted: &[&Event], got: &[&Event]) -> bool {
+fn events_match(index: &Index<'_>, coverage: &Coverage<'_>, wanted: &[&Event], got: &[&Event]) -> bool {
     let same = |(wanted, got): (&&Event, &&Event)| is_same_event(index, coverage, wanted, got);
     wanted.len() == got.len() && wanted.iter().zip(got).all(same)
 }
@@ -133,7 +133,7 @@ fn difference(index: &Index<'_>, coverage: &Coverage<'_>, wanted: &[&Event], got
     for event in wanted {
         match got.iter().find(|other| other.kv.key == event.kv.key) {
             Some(other) if is_same_event(index, coverage, event, other) => {}
-            Some(other) => found.push((Kind::WrongEvent, wrong(event, other))),
+            Some(other) => found.push((Kind::WrongEvent, describe_wrong_event(event, other))),
             None if coverage.covers(event.kv.mod_revision) => {
                 let through = coverage.through;
                 found.push((Kind::Missing, format!("was not sent {}, but what came up to @{through}", event.kv)));
@@ -151,12 +151,12 @@ fn difference(index: &Index<'_>, coverage: &Coverage<'_>, wanted: &[&Event], got
     found
 }
 
-fn wrong(event: &Event, got: &Event) -> String {
+fn describe_wrong_event(event: &Event, got: &Event) -> String {
     if event.kv != got.kv {
         return format!("was sent {}, where {} happened", got.kv, event.kv);
     }
     let shown = |kv: &Option<KeyValue>| kv.as_ref().map_or("nothing".to_owned(), KeyValue::to_string);
-    let key = Text(&event.kv.key);
+    let key = TruncatedBytes(&event.kv.key);
     format!("was sent {} as the version of {key} before, which was {}", shown(&got.prev_kv), shown(&event.prev_kv))
 }
 

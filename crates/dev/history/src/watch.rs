@@ -101,7 +101,7 @@ impl<'a> Coverage<'a> {
     }
 
     /// The events it was sent for a revision.
-    pub fn at(&self, revision: i64) -> &[&'a Event] {
+    pub fn events_at(&self, revision: i64) -> &[&'a Event] {
         self.events.get(&revision).map_or(&[], Vec::as_slice)
     }
 

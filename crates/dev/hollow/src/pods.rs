@@ -21,7 +21,7 @@ const WORKERS: usize = 64;
 
 /// The next status change of a pod.
 #[derive(Debug, PartialEq)]
-enum Step {
+enum StatusChange {
     Start,
     End(Duration),
     /// The pod was marked as not ready while its node was unreachable.
@@ -56,19 +56,19 @@ fn enqueue(queue: &Queue<Key>, nodes: &HashSet<String>, pod: &Pod) {
     }
 }
 
-fn next(pod: &Pod, run_for: Duration) -> Option<Step> {
+fn next_step(pod: &Pod, run_for: Duration) -> Option<StatusChange> {
     let phase = pod.status.phase.as_str();
     let over = matches!(phase, "Succeeded" | "Failed");
     if pod.metadata.deletion_timestamp.is_some() {
         let asked = pod.metadata.deletion_grace_period_seconds == Some(0);
-        return if over { (!asked).then_some(Step::Go) } else { Some(Step::Kill) };
+        return if over { (!asked).then_some(StatusChange::Go) } else { Some(StatusChange::Kill) };
     }
     let mut conditions = pod.status.conditions.iter();
     match phase {
         _ if over => None,
-        "Running" if conditions.any(|it| it.r#type == "Ready" && it.status == "False") => Some(Step::Recover),
-        "Running" => (pod.spec.restart_policy != "Always").then_some(Step::End(run_for)),
-        _ => Some(Step::Start),
+        "Running" if conditions.any(|it| it.r#type == "Ready" && it.status == "False") => Some(StatusChange::Recover),
+        "Running" => (pod.spec.restart_policy != "Always").then_some(StatusChange::End(run_for)),
+        _ => Some(StatusChange::Start),
     }
 }
 
@@ -76,19 +76,21 @@ impl Pods {
     async fn sync(self: Arc<Self>, key: Key) -> Outcome {
         let Some(pod) = self.copy.get(&key) else { return Outcome::Done };
         let started = pod.status.start_time.as_ref().map(|at| at.0);
-        let done = match next(&pod, self.run_for) {
+        let done = match next_step(&pod, self.run_for) {
             None => return Outcome::Done,
-            Some(Step::Start) => self.patch_status(&pod, self.running(&pod)).await,
-            Some(Step::End(run_for)) => {
+            Some(StatusChange::Start) => self.patch_status(&pod, self.running_status(&pod)).await,
+            Some(StatusChange::End(run_for)) => {
                 let ran = started.map_or(Duration::ZERO, |at| Timestamp::now().duration_since(at).unsigned_abs());
                 if ran < run_for {
                     return Outcome::After(run_for - ran);
                 }
                 self.patch_status(&pod, terminated_status(&pod, 0)).await
             }
-            Some(Step::Recover) => self.patch_status(&pod, json!({"conditions": [true_condition("Ready")]})).await,
-            Some(Step::Kill) => self.patch_status(&pod, terminated_status(&pod, 137)).await,
-            Some(Step::Go) => self.remove(&pod).await,
+            Some(StatusChange::Recover) => {
+                self.patch_status(&pod, json!({"conditions": [true_condition("Ready")]})).await
+            }
+            Some(StatusChange::Kill) => self.patch_status(&pod, terminated_status(&pod, 137)).await,
+            Some(StatusChange::Go) => self.remove(&pod).await,
         };
         match done {
             Ok(()) => Outcome::Done,
@@ -131,7 +133,7 @@ impl Pods {
         api.delete(&name, &now).await.map(drop)
     }
 
-    fn running(&self, pod: &Pod) -> Value {
+    fn running_status(&self, pod: &Pod) -> Value {
         let [_, a, b, c] = self.addresses.fetch_add(1, Ordering::Relaxed).to_be_bytes();
         let address = format!("10.{a}.{b}.{c}");
         let now = Time(Timestamp::now());
@@ -173,22 +175,22 @@ mod tests {
 
     #[test]
     fn the_next_step_follows_from_the_pod() {
-        let check = |pod: Value, expected: Option<Step>| {
+        let check = |pod: Value, expected: Option<StatusChange>| {
             let pod: Pod = serde_json::from_value(pod.clone()).expect("a pod");
-            assert_eq!(next(&pod, Duration::ZERO), expected, "{pod:?}");
+            assert_eq!(next_step(&pod, Duration::ZERO), expected, "{pod:?}");
         };
         let spec = |policy: &str| json!({"containers": [], "restartPolicy": policy});
-        check(json!({"spec": spec("Always")}), Some(Step::Start));
+        check(json!({"spec": spec("Always")}), Some(StatusChange::Start));
         check(json!({"spec": spec("Always"), "status": {"phase": "Running"}}), None);
-        check(json!({"spec": spec("Never"), "status": {"phase": "Running"}}), Some(Step::End(Duration::ZERO)));
+        check(json!({"spec": spec("Never"), "status": {"phase": "Running"}}), Some(StatusChange::End(Duration::ZERO)));
         check(json!({"spec": spec("Never"), "status": {"phase": "Succeeded"}}), None);
         let going =
             |seconds: i64| json!({"deletionTimestamp": "2026-01-01T00:00:00Z", "deletionGracePeriodSeconds": seconds});
-        check(json!({"metadata": going(30), "status": {"phase": "Running"}}), Some(Step::Kill));
-        check(json!({"metadata": going(30), "status": {"phase": "Failed"}}), Some(Step::Go));
+        check(json!({"metadata": going(30), "status": {"phase": "Running"}}), Some(StatusChange::Kill));
+        check(json!({"metadata": going(30), "status": {"phase": "Failed"}}), Some(StatusChange::Go));
         check(
             json!({"status": {"phase": "Running", "conditions": [{"type": "Ready", "status": "False"}]}}),
-            Some(Step::Recover),
+            Some(StatusChange::Recover),
         );
         check(json!({"metadata": going(0), "status": {"phase": "Succeeded"}}), None);
     }

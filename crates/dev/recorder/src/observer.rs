@@ -9,10 +9,10 @@ use tokio::sync::watch::Receiver;
 use tokio::time::sleep;
 
 use crate::recorder::Recorder;
-use crate::wire::{start, watch_response};
+use crate::wire::{start_key, watch_response};
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum End {
+pub enum WatchEnd {
     /// It delivered everything up to the last revision.
     Complete,
     /// It was cancelled or disconnected, or timed out.
@@ -26,12 +26,12 @@ pub async fn observe(
     recorder: &Recorder,
     last: Receiver<i64>,
     max_wait: Duration,
-) -> End {
+) -> WatchEnd {
     watch.call = recorder.now();
-    let opened = client.watch(start(&watch.keys), Some(options(watch)));
+    let opened = client.watch(start_key(&watch.keys), Some(options(watch)));
     match tokio::time::timeout(max_wait, opened).await {
         Ok(Ok(mut stream)) => receive(watch, &mut stream, recorder, last, max_wait).await,
-        Ok(Err(_)) | Err(_) => End::Broken,
+        Ok(Err(_)) | Err(_) => WatchEnd::Broken,
     }
 }
 
@@ -41,12 +41,12 @@ async fn receive(
     recorder: &Recorder,
     mut last: Receiver<i64>,
     max_wait: Duration,
-) -> End {
+) -> WatchEnd {
     let mut asked = false;
     loop {
         let until = *last.borrow_and_update();
         if until > 0 && !asked && stream.request_progress().await.is_err() {
-            return End::Broken;
+            return WatchEnd::Broken;
         }
         asked = until > 0;
         let received = tokio::select! {
@@ -55,15 +55,15 @@ async fn receive(
                 changed.expect("the test is waiting");
                 continue;
             }
-            () = sleep(max_wait) => return End::Broken,
+            () = sleep(max_wait) => return WatchEnd::Broken,
         };
-        let Ok(Some(response)) = received else { return End::Broken };
+        let Ok(Some(response)) = received else { return WatchEnd::Broken };
         let response = watch_response(recorder.now(), &response);
         let (message, revision) = (response.message.clone(), response.revision);
         watch.responses.push(response);
         match message {
-            Message::Canceled { .. } => return End::Broken,
-            Message::Progress if until > 0 && revision >= until => return End::Complete,
+            Message::Canceled { .. } => return WatchEnd::Broken,
+            Message::Progress if until > 0 && revision >= until => return WatchEnd::Complete,
             Message::Progress => asked = false,
             Message::Created | Message::Events { .. } => {}
         }
@@ -71,7 +71,7 @@ async fn receive(
 }
 
 /// Returns the watch that resumes where this one ended.
-pub fn resumed(watch: &Watch) -> Watch {
+pub fn resumed_watch(watch: &Watch) -> Watch {
     let told = watch.responses.iter().map(|response| match &response.message {
         Message::Events { events, .. } => events.iter().map(|e| e.kv.mod_revision + 1).max().unwrap_or(0),
         Message::Progress => response.revision + 1,
@@ -97,7 +97,7 @@ fn options(watch: &Watch) -> WatchOptions {
 
 /// Returns three watches from the first revision: of all keys, of a prefix with previous versions, and of one key's
 /// deletions.
-pub fn watches(client: u32) -> [Watch; 3] {
+pub fn initial_watches(client: u32) -> [Watch; 3] {
     let watch = |client, keys, prev_kv, no_put| Watch {
         client,
         call: 0,

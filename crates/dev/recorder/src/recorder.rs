@@ -42,11 +42,11 @@ impl Recorder {
         u64::try_from(self.begun.elapsed().as_micros()).expect("a short test")
     }
 
-    pub fn answered(&self) -> usize {
+    pub fn answered_count(&self) -> usize {
         self.answered.load(Ordering::Relaxed)
     }
 
-    pub fn take(&self) -> Vec<Operation> {
+    pub fn take_operations(&self) -> Vec<Operation> {
         std::mem::take(&mut *self.operations.lock().expect("no writer panics"))
     }
 

@@ -14,7 +14,7 @@ fn revision(header: Option<&etcd::ResponseHeader>) -> i64 {
 pub(crate) async fn execute(client: &mut Client, request: &Request) -> Result<(i64, Answer), Error> {
     match request {
         Request::Range(range, at) => {
-            let response = client.get(start(&range.keys), Some(range_options(range, *at))).await?;
+            let response = client.get(start_key(&range.keys), Some(range_options(range, *at))).await?;
             Ok((revision(response.header()), range_answer(&response)))
         }
         Request::Put(put) => {
@@ -22,7 +22,7 @@ pub(crate) async fn execute(client: &mut Client, request: &Request) -> Result<(i
             Ok((revision(response.header()), put_answer(&response)))
         }
         Request::Delete(delete) => {
-            let response = client.delete(start(&delete.keys), Some(delete_options(delete))).await?;
+            let response = client.delete(start_key(&delete.keys), Some(delete_options(delete))).await?;
             Ok((revision(response.header()), delete_answer(&response)))
         }
         Request::Txn(txn) => {
@@ -57,7 +57,7 @@ async fn keep_alive(client: &mut Client, id: i64) -> Result<(i64, Answer), Error
     Ok((revision(renewed.header()), Answer::KeepAlive { ttl_seconds: renewed.ttl() }))
 }
 
-pub(crate) fn start(keys: &Keys) -> Vec<u8> {
+pub(crate) fn start_key(keys: &Keys) -> Vec<u8> {
     match keys {
         Keys::One(key) | Keys::Prefix(key) => key.to_vec(),
     }
@@ -116,9 +116,9 @@ fn wire_compare(compare: &Compare) -> etcd::Compare {
 
 fn wire_op(op: &TxnOp) -> etcd::TxnOp {
     match op {
-        TxnOp::Range(range) => etcd::TxnOp::get(start(&range.keys), Some(range_options(range, At::Latest))),
+        TxnOp::Range(range) => etcd::TxnOp::get(start_key(&range.keys), Some(range_options(range, At::Latest))),
         TxnOp::Put(put) => etcd::TxnOp::put(put.key.to_vec(), put.value.to_vec(), Some(put_options(put))),
-        TxnOp::Delete(delete) => etcd::TxnOp::delete(start(&delete.keys), Some(delete_options(delete))),
+        TxnOp::Delete(delete) => etcd::TxnOp::delete(start_key(&delete.keys), Some(delete_options(delete))),
     }
 }
 

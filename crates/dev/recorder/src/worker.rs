@@ -29,7 +29,7 @@ impl Worker {
         Worker { number, rng, values: 0, leases: Vec::new(), seen: HashMap::new(), newest: 1 }
     }
 
-    pub fn learn(&mut self, outcome: &Outcome) {
+    pub fn record_outcome(&mut self, outcome: &Outcome) {
         let Outcome::Answered { revision, answer } = outcome else { return };
         self.newest = self.newest.max(*revision);
         if let Answer::Range(range) = answer {
@@ -37,32 +37,32 @@ impl Worker {
         }
     }
 
-    fn key(&mut self) -> Bytes {
+    fn random_key(&mut self) -> Bytes {
         let n = self.rng.random_range(0..12);
         Bytes::from(format!("{}/{n}", if n % 2 == 0 { "a" } else { "b" }))
     }
 
-    fn keys(&mut self) -> Keys {
+    fn random_keys(&mut self) -> Keys {
         match self.rng.random_range(0..6) {
             0 => Keys::all(),
             1 => Keys::Prefix(Bytes::from_static(b"a/")),
-            _ => Keys::One(self.key()),
+            _ => Keys::One(self.random_key()),
         }
     }
 
-    fn put(&mut self) -> Put {
+    fn random_put(&mut self) -> Put {
         self.values += 1;
         let value = Bytes::from(format!("{}.{}", self.number, self.values));
         let lease = if self.rng.random_ratio(1, 4) { self.leases.last().copied().unwrap_or(0) } else { 0 };
-        Put { key: self.key(), value, lease, prev_kv: self.rng.random() }
+        Put { key: self.random_key(), value, lease, prev_kv: self.rng.random() }
     }
 
-    pub fn request(&mut self) -> Request {
+    pub fn random_request(&mut self) -> Request {
         match self.rng.random_range(0..40) {
-            0..12 => Request::Put(self.put()),
-            12..15 => Request::Delete(Delete { keys: self.keys(), prev_kv: self.rng.random() }),
+            0..12 => Request::Put(self.random_put()),
+            12..15 => Request::Delete(Delete { keys: self.random_keys(), prev_kv: self.rng.random() }),
             15..24 => Request::Txn(self.txn()),
-            24..36 => self.range(),
+            24..36 => self.random_range_request(),
             36 if self.newest > KEPT_REVISIONS => Request::Compact { revision: self.newest - KEPT_REVISIONS },
             36..38 => {
                 let id = i64::from(self.number) * LEASES_PER_CLIENT
@@ -77,19 +77,19 @@ impl Worker {
         }
     }
 
-    fn range(&mut self) -> Request {
+    fn random_range_request(&mut self) -> Request {
         let limit = if self.rng.random_ratio(1, 4) { 2 } else { 0 };
         let at = match self.rng.random_range(0..4) {
             0 => At::Serializable,
             1 => At::Revision((self.newest - self.rng.random_range(0..20)).max(1)),
             _ => At::Latest,
         };
-        Request::Range(Range { keys: self.keys(), limit }, at)
+        Request::Range(Range { keys: self.random_keys(), limit }, at)
     }
 
     /// Returns a compare-and-swap on the last revision that it saw, which reads the key if the comparison fails.
     fn txn(&mut self) -> Txn {
-        let put = self.put();
+        let put = self.random_put();
         let key = put.key.clone();
         let target = match self.seen.get(&key) {
             Some(revision) => Target::Mod(*revision),

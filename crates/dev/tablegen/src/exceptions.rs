@@ -16,7 +16,7 @@ pub(crate) const PROMOTED_TYPES: &[&str] = &[
 ];
 
 /// The gates of added and removed fields that have no `+featureGate` marker.
-pub(crate) const UNMARKED_GATES: &[(&str, &str, &str)] = &[
+pub(crate) const GATES_WITHOUT_MARKER: &[(&str, &str, &str)] = &[
     ("api.authentication.v1.TokenRequestSpec", "attestations", "APIServerWebhookAuthenticationToken"),
     ("api.autoscaling.v2.HorizontalPodAutoscalerCondition", "observedGeneration", "HPAGeneration"),
     ("api.core.v1.NodeAllocatableResourceClaimStatus", "mapping", "DRANodeAllocatableResources"),
@@ -26,7 +26,7 @@ pub(crate) const UNMARKED_GATES: &[(&str, &str, &str)] = &[
 ];
 
 /// Fields of the oldest version whose gates can be switched. The API server drops them while the gate is off.
-pub(crate) const SWITCHED_FIELDS: &[(&str, &str, &str)] = &[
+pub(crate) const SWITCHABLE_GATED_FIELDS: &[(&str, &str, &str)] = &[
     ("api.core.v1.VolumeProjection", "clusterTrustBundle", "ClusterTrustBundleProjection"),
     ("api.core.v1.VolumeProjection", "podCertificate", "PodCertificateRequest"),
     ("api.storage.v1.CSIDriverSpec", "preventPodSchedulingIfMissing", "VolumeLimitScaling"),

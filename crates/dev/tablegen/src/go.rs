@@ -10,7 +10,7 @@ use crate::syntax::Token::{Group, Literal, Symbol, Word};
 use crate::syntax::{self, Statement, Token};
 
 /// The longest accepted chain of embedded structs, aliases or constants. Longer chains are assumed to be cycles.
-const MAX_CHAIN: usize = 16;
+const MAX_RESOLUTION_DEPTH: usize = 16;
 
 /// The declarations of all files read so far, by qualified name.
 #[derive(Default)]
@@ -26,7 +26,7 @@ pub(crate) struct Declarations {
 #[derive(Clone)]
 pub(crate) struct Field {
     pub at: Location,
-    pub json: Json,
+    pub json: JsonEncoding,
     /// The field number in the `protobuf` tag.
     pub number: Option<u32>,
     /// The qualified name of the type, without `*` and `[]`. Empty for other unnamed types, such as maps.
@@ -43,7 +43,7 @@ pub(crate) struct Field {
 
 impl Field {
     /// Returns the values of the markers `+NAME=VALUE`, with an empty one for each `+NAME`.
-    pub fn marked(&self, name: &str) -> Vec<&str> {
+    pub fn marker_values(&self, name: &str) -> Vec<&str> {
         let parts = self.markers.iter().map(|marker| marker.split_once('=').unwrap_or((marker, "")));
         parts.filter(|(key, _)| *key == name).map(|(_, value)| value.trim()).collect()
     }
@@ -51,7 +51,7 @@ impl Field {
 
 /// How `encoding/json` treats a field.
 #[derive(Clone, Debug, PartialEq)]
-pub(crate) enum Json {
+pub(crate) enum JsonEncoding {
     Named(String),
     /// An embedded struct, whose fields belong to the outer object.
     Inline,
@@ -115,18 +115,18 @@ impl Declarations {
 
     fn unalias<'a>(&'a self, name: &'a str) -> &'a str {
         let chain = std::iter::successors(Some(name), |name| self.aliases.get(*name).map(String::as_str));
-        chain.take(MAX_CHAIN).last().unwrap_or(name)
+        chain.take(MAX_RESOLUTION_DEPTH).last().unwrap_or(name)
     }
 
     /// Finds a field by its JSON name, searching embedded structs breadth first. Also returns the declaring struct.
     pub fn field<'a>(&'a self, owner: &'a str, name: &str) -> Option<(&'a str, &'a Field)> {
         let mut level = BTreeSet::from([owner]);
-        for _ in 0..MAX_CHAIN {
+        for _ in 0..MAX_RESOLUTION_DEPTH {
             for owner in std::mem::take(&mut level) {
                 for field in self.structs.get(owner).into_iter().flatten() {
                     match &field.json {
-                        Json::Named(json) if json == name => return Some((owner, field)),
-                        Json::Inline => level.extend([self.unalias(&field.type_name)]),
+                        JsonEncoding::Named(json) if json == name => return Some((owner, field)),
+                        JsonEncoding::Inline => level.extend([self.unalias(&field.type_name)]),
                         _ => {}
                     }
                 }
@@ -136,14 +136,14 @@ impl Declarations {
     }
 
     /// Returns the JSON names of a struct's fields, including those of embedded structs.
-    pub fn names(&self, owner: &str) -> Vec<&str> {
+    pub fn json_field_names(&self, owner: &str) -> Vec<&str> {
         let (mut names, mut level) = (Vec::new(), vec![owner]);
-        for _ in 0..MAX_CHAIN {
+        for _ in 0..MAX_RESOLUTION_DEPTH {
             for field in std::mem::take(&mut level).into_iter().filter_map(|name| self.structs.get(name)).flatten() {
                 match &field.json {
-                    Json::Named(name) => names.push(name.as_str()),
-                    Json::Inline => level.push(self.unalias(&field.type_name)),
-                    Json::Skipped => {}
+                    JsonEncoding::Named(name) => names.push(name.as_str()),
+                    JsonEncoding::Inline => level.push(self.unalias(&field.type_name)),
+                    JsonEncoding::Skipped => {}
                 }
             }
         }
@@ -151,7 +151,7 @@ impl Declarations {
     }
 
     /// Adds a field of a later version to the struct `owner`, with that version's constants if its type is new.
-    pub fn adopt(&mut self, owner: &str, field: &Field, later: &Self) {
+    pub fn add_newer_field(&mut self, owner: &str, field: &Field, later: &Self) {
         if later.enums.contains(&field.type_name) && self.enums.insert(field.type_name.clone()) {
             let members = later.constants.iter().filter(|(_, it)| it.type_name.as_ref() == Some(&field.type_name));
             self.constants.extend(members.map(|(name, constant)| (name.clone(), constant.clone())));
@@ -181,7 +181,7 @@ impl Declarations {
     }
 
     fn evaluate<'a>(&'a self, mut expression: &'a Expression) -> Option<&'a Value> {
-        for _ in 0..MAX_CHAIN {
+        for _ in 0..MAX_RESOLUTION_DEPTH {
             match expression {
                 Expression::Value(value) => return Some(value),
                 Expression::Constant(name) => expression = &self.constants.get(name)?.value,
@@ -255,9 +255,9 @@ impl<'a> File<'a> {
         };
         let options = |key| tag.get(key).unwrap_or(&"").split(',');
         let json = match (options("json").next().unwrap_or_default(), name) {
-            ("-", _) => Json::Skipped,
-            ("", None) => Json::Inline,
-            ("", Some(name)) | (name, _) => Json::Named(name.into()),
+            ("-", _) => JsonEncoding::Skipped,
+            ("", None) => JsonEncoding::Inline,
+            ("", Some(name)) | (name, _) => JsonEncoding::Named(name.into()),
         };
         let type_name = match field_type.iter().find(|token| !matches!(token, Symbol('*') | Group('[', _))) {
             Some(Word("map" | "func" | "struct" | "interface" | "chan") | Symbol(_)) => String::new(),

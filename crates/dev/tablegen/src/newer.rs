@@ -5,10 +5,10 @@
 use serde_json::{Value, json};
 
 use crate::error::Result;
-use crate::exceptions::UNMARKED_GATES;
+use crate::exceptions::GATES_WITHOUT_MARKER;
 use crate::openapi::{PREFIX, Schema};
 use crate::proto::Label;
-use crate::upstream::{ChangedField, Upstream, promoted};
+use crate::upstream::{ChangedField, Upstream, with_v1_package};
 use crate::{go, proto};
 
 /// The packages of the later version.
@@ -24,7 +24,7 @@ pub(crate) fn merge(upstream: &mut Upstream, api: &Api) -> Result<()> {
     let is_covered = |name: &&String| name.starts_with("api.") && upstream.is_served(name) && !upstream.is_list(name);
     for definition in Vec::from_iter(upstream.openapi.definitions.keys().filter(is_covered).cloned()) {
         compare_fields(upstream, api, &definition);
-        for name in api.go.names(&definition) {
+        for name in api.go.json_field_names(&definition) {
             if upstream.go.field(&definition, name).is_none() {
                 add_field(upstream, api, &definition, name, true)?;
             }
@@ -34,7 +34,7 @@ pub(crate) fn merge(upstream: &mut Upstream, api: &Api) -> Result<()> {
 }
 
 fn compare_fields(upstream: &mut Upstream, api: &Api, definition: &str) {
-    let later = promoted(definition.to_owned());
+    let later = with_v1_package(definition.to_owned());
     let Some(object) = upstream.openapi.definitions.get_mut(definition) else { return };
     for name in object.properties.keys() {
         let Some((owner, field)) = upstream.go.field(definition, name) else { continue };
@@ -42,14 +42,14 @@ fn compare_fields(upstream: &mut Upstream, api: &Api, definition: &str) {
             object.required.retain(|required| required != name);
             object.required.extend(is_required(field).then(|| name.clone()));
         } else if owner.starts_with("api.") || !api.go.structs.contains_key(&later) {
-            let gate = gate(definition, name, field).filter(|_| api.go.structs.contains_key(&later));
+            let gate = feature_gate_of(definition, name, field).filter(|_| api.go.structs.contains_key(&later));
             upstream.removed.push(ChangedField { definition: definition.into(), name: name.clone(), gate });
         }
     }
 }
 
 fn is_required(field: &go::Field) -> bool {
-    let is_marked = |marker| !field.marked(marker).is_empty();
+    let is_marked = |marker| !field.marker_values(marker).is_empty();
     is_marked("required") || !(is_marked("optional") || field.omit_empty || field.omit_zero)
 }
 
@@ -66,9 +66,9 @@ fn add_field(upstream: &mut Upstream, api: &Api, definition: &str, name: &str, n
         return Err(field.at.error(format!("{name} reuses the field number {}", tag.number)));
     }
     message.push(tag.clone());
-    upstream.go.adopt(owner, field, &api.go);
+    upstream.go.add_newer_field(owner, field, &api.go);
 
-    let gate = gate(definition, name, field).filter(|_| needs_gate);
+    let gate = feature_gate_of(definition, name, field).filter(|_| needs_gate);
     if needs_gate && gate.is_none() {
         let message = format!("{name} has no +featureGate marker; update crates/dev/tablegen/src/exceptions.rs");
         return Err(field.at.error(message));
@@ -91,12 +91,12 @@ fn add_type(upstream: &mut Upstream, api: &Api, name: &str) -> Result<()> {
     let object = Schema { json_type: "object".into(), map_type, ..Schema::default() };
     upstream.openapi.definitions.insert(name.to_owned(), object);
     upstream.go.structs.insert(name.to_owned(), Vec::new());
-    api.go.names(name).into_iter().try_for_each(|field| add_field(upstream, api, name, field, false))
+    api.go.json_field_names(name).into_iter().try_for_each(|field| add_field(upstream, api, name, field, false))
 }
 
-fn gate(definition: &str, name: &str, field: &go::Field) -> Option<String> {
-    let listed = UNMARKED_GATES.iter().find(|row| (row.0, row.1) == (definition, name)).map(|row| row.2);
-    listed.or_else(|| field.marked("featureGate").first().copied()).map(str::to_owned)
+fn feature_gate_of(definition: &str, name: &str, field: &go::Field) -> Option<String> {
+    let listed = GATES_WITHOUT_MARKER.iter().find(|row| (row.0, row.1) == (definition, name)).map(|row| row.2);
+    listed.or_else(|| field.marker_values("featureGate").first().copied()).map(str::to_owned)
 }
 
 fn schema(api: &Api, tag: &proto::Field) -> Option<Value> {
@@ -120,8 +120,8 @@ fn schema(api: &Api, tag: &proto::Field) -> Option<Value> {
 }
 
 fn with_merge_facts(schema: Schema, field: &go::Field) -> Schema {
-    let first = |marker| field.marked(marker).first().map(ToString::to_string);
-    let keys = Vec::from_iter(field.marked("listMapKey").into_iter().map(str::to_owned));
+    let first = |marker| field.marker_values(marker).first().map(ToString::to_string);
+    let keys = Vec::from_iter(field.marker_values("listMapKey").into_iter().map(str::to_owned));
     Schema {
         list_type: first("listType"),
         list_map_keys: (!keys.is_empty()).then_some(keys),
@@ -137,7 +137,7 @@ pub(crate) fn removed_rows(upstream: &Upstream) -> Vec<String> {
     let row = |ChangedField { definition, name, .. }: &ChangedField| {
         let object = &upstream.openapi.definitions[definition];
         let presence = if object.required.contains(name) { "required" } else { "optional" };
-        format!("{PREFIX}{definition}\t{name}\t{presence}\t{}\n", object.properties[name].structure())
+        format!("{PREFIX}{definition}\t{name}\t{presence}\t{}\n", object.properties[name].type_only_schema())
     };
     upstream.removed.iter().map(row).collect()
 }

@@ -43,24 +43,24 @@ pub(crate) struct Schema {
 
 impl Schema {
     /// Returns the qualified name of the definition that this schema, or its items, refer to.
-    pub fn target(&self) -> Option<&str> {
+    pub fn referenced_definition(&self) -> Option<&str> {
         let reference = self.items.as_deref().unwrap_or(self).reference.as_ref()?;
         reference.strip_prefix("#/definitions/")?.strip_prefix(PREFIX)
     }
 
     /// Returns the JSON Schema of a property, with nothing but its type.
-    pub fn structure(&self) -> Value {
+    pub fn type_only_schema(&self) -> Value {
         match (&self.reference, &self.items, &self.values) {
             (Some(reference), ..) => json!({"$ref": reference}),
-            (_, Some(items), _) => json!({"type": "array", "items": items.structure()}),
-            (.., Some(values)) => json!({"type": "object", "additionalProperties": values.structure()}),
+            (_, Some(items), _) => json!({"type": "array", "items": items.type_only_schema()}),
+            (.., Some(values)) => json!({"type": "object", "additionalProperties": values.type_only_schema()}),
             _ if self.format.is_empty() => json!({"type": self.json_type}),
             _ => json!({"type": self.json_type, "format": self.format}),
         }
     }
 
     /// Returns the names and values of the extensions that control merging, in table order.
-    pub fn merge_facts(&self) -> impl Iterator<Item = (&'static str, String)> {
+    pub fn merge_extensions(&self) -> impl Iterator<Item = (&'static str, String)> {
         let facts = [
             ("list-type", self.list_type.clone()),
             ("list-map-keys", self.list_map_keys.as_ref().map(|keys| keys.join(","))),

@@ -4,9 +4,9 @@ use std::collections::BTreeSet;
 
 use crate::error::Result;
 use crate::exceptions::{EMPTY_BY_DEFAULT, KEPT_WHEN_EMPTY, SKIPPED_MESSAGES};
-use crate::go::Json;
+use crate::go::JsonEncoding;
 use crate::openapi::{Document, PREFIX};
-use crate::upstream::{Property, Upstream, promoted};
+use crate::upstream::{Property, Upstream, with_v1_package};
 use crate::{gated, newer, proto};
 
 const MERGE_HEADER: &str = "definition\tfield\tfact\tvalue\n";
@@ -62,7 +62,7 @@ pub(crate) fn generate(upstream: &Upstream) -> Result<Vec<Table>> {
     }
     let table = |(path, header, rows): (_, &str, Vec<String>)| Table {
         path,
-        text: header.to_owned() + &String::from_iter(rows.into_iter().map(promoted)),
+        text: header.to_owned() + &String::from_iter(rows.into_iter().map(with_v1_package)),
     };
     Ok(tables.into_iter().map(table).collect())
 }
@@ -85,11 +85,11 @@ fn tags(upstream: &Upstream) -> Vec<String> {
 fn tag(upstream: &Upstream, owner: &str, field: &proto::Field) -> String {
     let mut go_fields = upstream.go.structs.get(owner).into_iter().flatten();
     let json = go_fields.find(|go| go.number == Some(field.number)).map(|go| &go.json);
-    let name = if let Some(Json::Named(name)) = json { name } else { &field.name };
+    let name = if let Some(JsonEncoding::Named(name)) = json { name } else { &field.name };
     // Only embedded structs need their message type in the table. It is also listed for the two Go modules below.
     let is_named = |message: &str| message.starts_with("api.") || message.starts_with("kube-aggregator.");
     match &field.message {
-        Some(message) if json == Some(&Json::Inline) || is_named(message) => {
+        Some(message) if json == Some(&JsonEncoding::Inline) || is_named(message) => {
             format!("{}:{name}>{message}", field.number)
         }
         _ => format!("{}:{name}", field.number),
@@ -101,7 +101,7 @@ fn merge_facts(openapi: &Document) -> Result<Vec<String>> {
     for (definition, object) in &openapi.definitions {
         let properties = object.properties.iter().map(|(name, schema)| (name.as_str(), schema));
         for (name, schema) in std::iter::once(("", object)).chain(properties) {
-            for (fact, value) in schema.merge_facts() {
+            for (fact, value) in schema.merge_extensions() {
                 if !is_supported(fact, &value) {
                     return Err(openapi.error(definition, &format!("unsupported {fact} {value:?}")));
                 }

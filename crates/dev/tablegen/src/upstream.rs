@@ -97,7 +97,7 @@ pub(crate) fn packages(openapi: &openapi::Document) -> BTreeSet<&str> {
 }
 
 /// Moves a row or name of a promoted type to the `v1` package.
-pub(crate) fn promoted(row: String) -> String {
+pub(crate) fn with_v1_package(row: String) -> String {
     let name = row.trim_start_matches(openapi::PREFIX).to_lowercase();
     let Some(prefix) = PROMOTED_TYPES.iter().find(|prefix| name.starts_with(&prefix.to_lowercase())) else {
         return row;

@@ -11,7 +11,7 @@ use crate::images;
 /// The daemons whose total memory is compared with [`BUDGET_MIB`].
 const CONTROL_PLANE: [&str; 4] = ["kube-store", "kube-apiserver", "kube-controller-manager", "kube-scheduler"];
 const BUDGET_MIB: f64 = 150.0;
-const GOAL: Duration = Duration::from_secs(10);
+const FIRST_POD_TIME_GOAL: Duration = Duration::from_secs(10);
 /// How long the daemons idle before their memory is measured.
 const IDLE_PERIOD: Duration = Duration::from_secs(10);
 
@@ -45,17 +45,17 @@ pub fn run(cluster: &Cluster, up: Duration) -> anyhow::Result<()> {
         total.as_secs_f64(),
         up.as_secs_f64(),
         pod.as_secs_f64(),
-        GOAL.as_secs()
+        FIRST_POD_TIME_GOAL.as_secs()
     );
     kubectl(cluster, &["delete", "pod", "bench", "--now"])?;
     std::thread::sleep(IDLE_PERIOD);
-    memory(cluster)
+    report_memory(cluster)
 }
 
-fn memory(cluster: &Cluster) -> anyhow::Result<()> {
+fn report_memory(cluster: &Cluster) -> anyhow::Result<()> {
     println!("\nresident memory at rest:");
     let mut control_plane = 0.0;
-    for name in unit::recorded(cluster) {
+    for name in unit::units_with_pid_file(cluster) {
         let Some(pid) = unit::running(cluster, &name) else { continue };
         let mib = resident_kib(pid).with_context(|| name.clone())? as f64 / 1024.0;
         println!("  {name:<28} {mib:>7.1} MiB");

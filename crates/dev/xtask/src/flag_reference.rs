@@ -26,20 +26,20 @@ pub fn run(bin: &Path, dir: &Path, check: bool) -> anyhow::Result<()> {
     let links = String::from_iter(PROGRAMS.map(|program| format!("- [{program}]({program}.md)\n")));
     let mut pages = vec![("README", format!("\n# Flag reference\n\n{links}"))];
     for program in PROGRAMS {
-        pages.push((program, sections(bin, &[program])?));
+        pages.push((program, help_sections(bin, &[program])?));
     }
     for (name, text) in pages {
         let (file, text) = (dir.join(format!("{name}.md")), format!("{NOTICE}\n{text}"));
         if host_setup::files::read(&file)?.as_ref() != Some(&text) {
             ensure!(!check, "{} is out of date; run hack/docs", file.display());
-            host_setup::files::write(&file, &text, host_setup::files::PUBLIC)?;
+            host_setup::files::write(&file, &text, host_setup::files::PUBLIC_MODE)?;
         }
     }
     Ok(())
 }
 
 /// The help of a command and of each of its subcommands.
-fn sections(bin: &Path, words: &[&str]) -> anyhow::Result<String> {
+fn help_sections(bin: &Path, words: &[&str]) -> anyhow::Result<String> {
     let title = words.join(" ");
     let output = Command::new(bin.join(words[0])).args(&words[1..]).arg("--help").env_clear().output();
     let output = output.with_context(|| format!("failed to run {title}"))?;
@@ -49,7 +49,7 @@ fn sections(bin: &Path, words: &[&str]) -> anyhow::Result<String> {
     let listed = help.lines().skip_while(|line| *line != "Commands:").skip(1).take_while(|line| !line.is_empty());
     let names = listed.filter_map(|line| line.strip_prefix("  ")?.split(' ').next());
     for name in names.filter(|name| !matches!(*name, "" | "help")) {
-        text += &sections(bin, &[words, &[name]].concat())?;
+        text += &help_sections(bin, &[words, &[name]].concat())?;
     }
     Ok(text)
 }

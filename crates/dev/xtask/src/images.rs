@@ -6,8 +6,8 @@ use std::path::Path;
 use std::process::Command;
 
 use anyhow::Context;
-use coxswain::images::{import, pause, static_binary};
-use coxswain::oci::{Entry, Image, Store};
+use coxswain::images::{import, pause_image, static_binary};
+use coxswain::oci::{BlobStore, Image, LayerEntry};
 
 pub(crate) const USER_IMAGE: &str = "busybox:1.36";
 pub(crate) const WEB_IMAGE: &str = "coxswain/web:v1";
@@ -15,22 +15,22 @@ const BUSYBOX: &str = "/bin/busybox";
 const PATH: &str = "PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin";
 
 /// Builds the images that are missing in `out`. `bin` holds the static binaries `pause` and `web`.
-pub fn ensure(root: &Path, bin: &Path, out: &Path) -> anyhow::Result<()> {
+pub fn build_missing_images(root: &Path, bin: &Path, out: &Path) -> anyhow::Result<()> {
     let rebuild = || format!("run {}/hack/images to build the images", root.display());
     let web = static_binary(&bin.join("web")).with_context(rebuild)?;
     // The scripts in hack/ set this variable if the host's busybox is dynamically linked.
     let program = std::env::var("COXSWAIN_BUSYBOX").unwrap_or_else(|_| BUSYBOX.to_owned());
     let busybox = static_binary(program.as_ref()).with_context(rebuild)?;
-    let mut store = Store::create(&out.join("oci"))?;
-    store.add(&pause(bin)?)?;
-    let userland = userland(busybox, &applets(&program)?);
+    let mut store = BlobStore::create(&out.join("oci"))?;
+    store.add(&pause_image(bin)?)?;
+    let userland = busybox_rootfs(busybox, &applets(&program)?);
     for tag in ["1.36", "latest"] {
         store.add(&busybox_image(tag, &userland))?;
     }
     for tag in ["v1", "v2"] {
         store.add(&web_image(tag, &userland, &web))?;
     }
-    store.finish()
+    store.write_index()
 }
 
 /// Imports the image that the benchmark's pod runs.
@@ -45,17 +45,17 @@ fn applets(busybox: &str) -> anyhow::Result<Vec<String>> {
     Ok(text.lines().filter(|l| *l != "bin/busybox").map(ToOwned::to_owned).collect())
 }
 
-fn file(path: &str, mode: u32, data: impl Into<Vec<u8>>) -> Entry {
-    Entry::File { path: path.to_owned(), mode, data: data.into() }
+fn file(path: &str, mode: u32, data: impl Into<Vec<u8>>) -> LayerEntry {
+    LayerEntry::File { path: path.to_owned(), mode, data: data.into() }
 }
 
-fn dir(path: &str, mode: u32) -> Entry {
-    Entry::Dir { path: path.to_owned(), mode }
+fn dir(path: &str, mode: u32) -> LayerEntry {
+    LayerEntry::Dir { path: path.to_owned(), mode }
 }
 
 /// Returns a root file system with every applet linked to busybox.
-fn userland(busybox: Vec<u8>, applets: &[String]) -> Vec<Entry> {
-    let mut entries: BTreeMap<String, Entry> = BTreeMap::new();
+fn busybox_rootfs(busybox: Vec<u8>, applets: &[String]) -> Vec<LayerEntry> {
+    let mut entries: BTreeMap<String, LayerEntry> = BTreeMap::new();
     for (path, mode) in [
         ("bin", 0o755),
         ("etc", 0o755),
@@ -73,7 +73,7 @@ fn userland(busybox: Vec<u8>, applets: &[String]) -> Vec<Entry> {
         entries.insert(path.to_owned(), dir(path, mode));
     }
     for applet in applets {
-        entries.insert(applet.clone(), Entry::Link { path: applet.clone(), target: "/bin/busybox".to_owned() });
+        entries.insert(applet.clone(), LayerEntry::Link { path: applet.clone(), target: "/bin/busybox".to_owned() });
     }
     let passwd = "root:x:0:0:root:/root:/bin/sh\nnobody:x:65534:65534:nobody:/home:/bin/false\n";
     entries.insert("etc/passwd".to_owned(), file("etc/passwd", 0o644, passwd));
@@ -82,7 +82,7 @@ fn userland(busybox: Vec<u8>, applets: &[String]) -> Vec<Entry> {
     entries.into_values().collect()
 }
 
-fn busybox_image(tag: &str, userland: &[Entry]) -> Image {
+fn busybox_image(tag: &str, userland: &[LayerEntry]) -> Image {
     Image {
         repository: "library/busybox".to_owned(),
         tag: tag.to_owned(),
@@ -94,7 +94,7 @@ fn busybox_image(tag: &str, userland: &[Entry]) -> Image {
     }
 }
 
-fn web_image(tag: &str, userland: &[Entry], web: &[u8]) -> Image {
+fn web_image(tag: &str, userland: &[LayerEntry], web: &[u8]) -> Image {
     Image {
         repository: "coxswain/web".to_owned(),
         tag: tag.to_owned(),

@@ -92,7 +92,7 @@ fn run(command: Command) -> anyhow::Result<()> {
         Command::Flags { dir, check } => flag_reference::run(&coxswain::host::bin_dir()?, &dir, check),
         Command::Images { dir, root } => {
             let exe = std::env::current_exe()?;
-            images::ensure(&root, exe.parent().unwrap_or(&root), &dir)
+            images::build_missing_images(&root, exe.parent().unwrap_or(&root), &dir)
         }
         Command::Tables { upstream, newer_api, check, out } => {
             let run = if check { tablegen::check } else { tablegen::write };

@@ -6,7 +6,7 @@ use std::time::Instant;
 use coxswain::catalog::Selector;
 use coxswain::config::UpArgs;
 use coxswain::host;
-use coxswain::up::Development;
+use coxswain::up::DevOptions;
 
 use crate::{bench, images};
 
@@ -21,8 +21,8 @@ pub struct Options {
 
 /// Creates or resumes the cluster, and prints commands to try.
 pub fn run(options: &Options, args: &UpArgs) -> anyhow::Result<()> {
-    let development = Development {
-        build_images: &|out: &Path| images::ensure(&options.root, &host::bin_dir()?, out),
+    let development = DevOptions {
+        build_images: &|out: &Path| images::build_missing_images(&options.root, &host::bin_dir()?, out),
         serve_images: options.registry,
         addons: &options.root.join("deploy/addons"),
     };
@@ -31,11 +31,11 @@ pub fn run(options: &Options, args: &UpArgs) -> anyhow::Result<()> {
     if options.bench {
         bench::run(&cluster, started.elapsed())?;
     }
-    hints(&cluster.kubeconfig().to_string_lossy(), options.registry);
+    print_hints(&cluster.kubeconfig().to_string_lossy(), options.registry);
     Ok(())
 }
 
-fn hints(kubeconfig: &str, has_test_images: bool) {
+fn print_hints(kubeconfig: &str, has_test_images: bool) {
     if has_test_images {
         eprintln!(
             "Nodes pull stand-in test images: {} and busybox:latest are not the real ones. To use only real images, \

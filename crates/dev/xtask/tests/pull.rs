@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Output, Stdio};
 use std::time::{Duration, Instant};
 
-use coxswain::oci::{Entry, Image, Store};
+use coxswain::oci::{BlobStore, Image, LayerEntry};
 use tempfile::TempDir;
 use xtask::registry::Registry;
 
@@ -67,9 +67,9 @@ fn read(path: &Path) -> String {
 /// An image with a file in it; returns its manifest's digest.
 fn build(oci: &Path) -> String {
     let entries = vec![
-        Entry::Dir { path: "etc".into(), mode: 0o755 },
-        Entry::File { path: "etc/motd".into(), mode: 0o644, data: b"hello\n".to_vec() },
-        Entry::Link { path: "motd".into(), target: "etc/motd".into() },
+        LayerEntry::Dir { path: "etc".into(), mode: 0o755 },
+        LayerEntry::File { path: "etc/motd".into(), mode: 0o644, data: b"hello\n".to_vec() },
+        LayerEntry::Link { path: "motd".into(), target: "etc/motd".into() },
     ];
     let image = Image {
         repository: "library/busybox".into(),
@@ -80,9 +80,9 @@ fn build(oci: &Path) -> String {
         cmd: vec!["sh".into()],
         env: vec![],
     };
-    let mut store = Store::create(oci).expect("temp dir is writable");
+    let mut store = BlobStore::create(oci).expect("temp dir is writable");
     store.add(&image).expect("added");
-    store.finish().expect("finished");
+    store.write_index().expect("finished");
     let tags: serde_json::Value = serde_json::from_str(&read(&oci.join("tags.json"))).expect("JSON");
     tags["library/busybox:1.36"].as_str().expect("the tag is there").to_owned()
 }

@@ -30,13 +30,13 @@ const MAX_FAILED_REVIEWS: u32 = 3;
 
 /// One user's access to one stream.
 #[derive(Clone)]
-pub struct Access {
+pub struct StreamAccess {
     pub upstream: Arc<Upstream>,
     pub session: Arc<Session>,
     pub path: ApiPath,
 }
 
-impl Access {
+impl StreamAccess {
     /// Completes when the session ends or access is revoked, so that the stream must be closed.
     pub async fn revoked(self) {
         let reason = tokio::select! {
@@ -70,7 +70,7 @@ impl Access {
         let response = self.upstream.send(request, self.session.authorization().as_ref()).await.ok()?;
         match response.status() {
             StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN => Some(false),
-            _ => upstream::small_json(response).await["status"]["allowed"].as_bool(),
+            _ => upstream::read_small_json(response).await["status"]["allowed"].as_bool(),
         }
     }
 }
@@ -82,8 +82,8 @@ pub struct GuardedBody {
 }
 
 /// Applies the [`StreamAccess`] in the response's extensions, if there is one, to its body.
-pub fn guard(mut response: Response) -> http::Response<GuardedBody> {
-    let revoked = response.extensions_mut().remove::<Access>().map(|access| maybe_done(access.revoked().boxed()));
+pub fn guard_response_body(mut response: Response) -> http::Response<GuardedBody> {
+    let revoked = response.extensions_mut().remove::<StreamAccess>().map(|access| maybe_done(access.revoked().boxed()));
     response.map(|body| GuardedBody { body, revoked })
 }
 

@@ -18,7 +18,7 @@ use serde::Deserialize;
 use serde_json::{Value, json};
 use tokio::net::{TcpListener, TcpStream};
 
-use crate::access::Access;
+use crate::access::StreamAccess;
 use crate::api_path::{ApiPath, parameter};
 use crate::proxy;
 use crate::response::{self, Failure, Request, Response, Result};
@@ -45,7 +45,7 @@ struct Target {
 struct Forward {
     target: Target,
     address: SocketAddr,
-    access: Access,
+    access: StreamAccess,
     /// The error of the connection that ended last.
     error: Mutex<Option<String>>,
     stopped: CancellationToken,
@@ -74,15 +74,15 @@ impl Forwards {
         } else if request.method() == Method::DELETE {
             let address = parameter(request.uri(), "address").and_then(|text| text.parse::<SocketAddr>().ok());
             let address = address.ok_or_else(|| Failure::bad_request("expected ?address=IP:PORT"))?;
-            self.open()
+            self.open_forwards()
                 .iter()
                 .filter(|forward| forward.address == address)
                 .for_each(|forward| forward.stopped.cancel());
         }
-        Ok(response::json(&Value::from_iter(self.open().iter().map(|forward| forward.describe()))))
+        Ok(response::json(&Value::from_iter(self.open_forwards().iter().map(|forward| forward.describe()))))
     }
 
-    fn open(&self) -> parking_lot::MutexGuard<'_, Vec<Arc<Forward>>> {
+    fn open_forwards(&self) -> parking_lot::MutexGuard<'_, Vec<Arc<Forward>>> {
         let mut open = self.open.lock();
         open.retain(|forward| !forward.stopped.is_cancelled());
         open
@@ -90,7 +90,7 @@ impl Forwards {
 
     async fn start(&self, session: Arc<Session>, target: Target) -> Result<()> {
         let path = ApiPath::port_forward(&target.namespace, &target.pod, target.port.get())?;
-        let access = Access { upstream: self.upstream.clone(), session, path };
+        let access = StreamAccess { upstream: self.upstream.clone(), session, path };
         if access.is_allowed().await == Some(false) {
             return Err(Failure::new(StatusCode::FORBIDDEN, "you need the create permission on pods/portforward"));
         }
@@ -99,14 +99,14 @@ impl Forwards {
         let pod = pod.body(bytes::Bytes::new()).map_err(|_| Failure::bad_request("invalid pod name"))?;
         let response = self.upstream.send(pod, None).await?;
         if response.status() == StatusCode::NOT_FOUND {
-            return Err(upstream::failure(response).await);
+            return Err(upstream::failure_from_response(response).await);
         }
         let wanted = SocketAddr::new(self.ip, target.local_port);
         let failed =
             |error: std::io::Error| Failure::new(StatusCode::CONFLICT, format!("cannot listen on {wanted}: {error}"));
         let listener = TcpListener::bind(wanted).await.map_err(failed)?;
         let address = listener.local_addr().map_err(failed)?;
-        let mut open = self.open();
+        let mut open = self.open_forwards();
         if open.len() >= MAX_FORWARDS {
             return Err(Failure::new(StatusCode::TOO_MANY_REQUESTS, "too many port forwards; stop one first"));
         }
@@ -130,7 +130,7 @@ impl Forward {
         loop {
             tokio::select! {
                 accepted = listener.accept(), if connections.len() < MAX_CONNECTIONS => match accepted {
-                    Ok((client, _)) => connections.push(self.connection(client)),
+                    Ok((client, _)) => connections.push(self.forward_connection(client)),
                     Err(error) => {
                         *self.error.lock() = Some(format!("failed to accept a connection: {error}"));
                         tokio::time::sleep(ACCEPT_RETRY_DELAY).await;
@@ -143,7 +143,7 @@ impl Forward {
         }
     }
 
-    async fn connection(&self, mut client: TcpStream) {
+    async fn forward_connection(&self, mut client: TcpStream) {
         let result = tokio::select! {
             result = Box::pin(tunnel::relay(&self.access.upstream, &self.access.path.uri, &mut client)) => result,
             () = self.access.clone().revoked() => Err(anyhow::anyhow!("access to the pod has ended")),

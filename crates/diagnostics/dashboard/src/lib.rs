@@ -26,7 +26,7 @@ use std::sync::Arc;
 
 use daemon::CancellationToken;
 use daemon::health::{self, Health};
-use daemon::tls::{ClientAuth, ReloadingCert, server_config_under};
+use daemon::tls::{ClientAuth, ReloadingCert, server_config_with_policy};
 use tokio_rustls::TlsAcceptor;
 
 pub use crate::assets::Asset;
@@ -56,6 +56,6 @@ pub async fn run(flags: Flags, embedded: &'static [Asset], shutdown: Cancellatio
 fn tls_acceptor(flags: &Flags) -> anyhow::Result<Option<TlsAcceptor>> {
     let (Some(cert), Some(key)) = (&flags.tls_cert_file, &flags.tls_private_key_file) else { return Ok(None) };
     let certificate = ReloadingCert::load(cert, key)?;
-    let config = server_config_under(&flags.tls.policy()?, certificate, ClientAuth::None, &["http/1.1"])?;
+    let config = server_config_with_policy(&flags.tls.policy()?, certificate, ClientAuth::None, &["http/1.1"])?;
     Ok(Some(Arc::new(config).into()))
 }

@@ -13,13 +13,13 @@ use crate::flags::Flags;
 use crate::sessions::{LINK_LIFETIME, Sessions};
 
 #[derive(Clone)]
-struct Printer {
+struct LinkPrinter {
     base_url: String,
     json: bool,
     sessions: Arc<Sessions>,
 }
 
-impl Printer {
+impl LinkPrinter {
     fn print(&self) -> io::Result<String> {
         // Browsers never send the fragment, so a link preview cannot use the token up.
         let url = format!("{}#token={}", self.base_url, self.sessions.issue_link(Instant::now()));
@@ -36,7 +36,7 @@ impl Printer {
 
 /// Prints a link now, and another on each SIGUSR1 or Enter.
 pub fn start(base_url: String, flags: &Flags, sessions: Arc<Sessions>) -> anyhow::Result<()> {
-    let printer = Printer { base_url, json: flags.json, sessions };
+    let printer = LinkPrinter { base_url, json: flags.json, sessions };
     let mut requests = signal(SignalKind::user_defined1())?;
     eprintln!("Open this link in a browser. It works once, within {} minutes.", LINK_LIFETIME.as_secs() / 60);
     let url = printer.print().context("failed to write to standard output")?;

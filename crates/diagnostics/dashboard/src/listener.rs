@@ -71,7 +71,8 @@ async fn connection(
     };
     let service = hyper::service::service_fn(move |request| {
         let dashboard = dashboard.clone();
-        async move { Ok::<_, Infallible>(access::guard(dashboard.handle(request, local_ip).await)) }.boxed()
+        async move { Ok::<_, Infallible>(access::guard_response_body(dashboard.handle(request, local_ip).await)) }
+            .boxed()
     });
     let mut builder = http1::Builder::new();
     builder.timer(TokioTimer::new()).header_read_timeout(IDLE_TIMEOUT).max_buf_size(MAX_BUFFER_BYTES);

@@ -25,7 +25,7 @@ use serde_json::{Value, json};
 use sha2::{Digest as _, Sha256};
 
 pub use self::args::OidcArgs;
-use self::id_token::Expected;
+use self::id_token::ExpectedClaims;
 use self::issuer::{Issuer, Metadata};
 use self::provider::{Provider, sign_in_request};
 use self::tokens::Tokens;
@@ -77,7 +77,7 @@ pub struct Oidc {
     parameters: Vec<(String, String)>,
 }
 
-fn derive(purpose: &str, verifier: &str) -> String {
+fn hash_verifier(purpose: &str, verifier: &str) -> String {
     hex::encode(Sha256::digest(format!("{purpose} {verifier}")))
 }
 
@@ -122,15 +122,15 @@ impl Oidc {
     }
 
     /// Returns the URL of the issuer's sign-in page, and the state and verifier that the tab must keep.
-    pub async fn start(&self, origin: &str) -> anyhow::Result<Value> {
+    pub async fn start_sign_in(&self, origin: &str) -> anyhow::Result<Value> {
         let metadata = self.issuer.metadata().await?;
         let client = self.client(&metadata).set_redirect_uri(redirect_url(origin)?);
         let sign_in = sign_in_request(&metadata, self.client_id.as_str(), self.scopes.as_deref(), &self.parameters);
         let (challenge, verifier) = PkceCodeChallenge::new_random_sha256();
         let mut request = client
-            .authorize_url(|| CsrfToken::new(derive("state", verifier.secret())))
+            .authorize_url(|| CsrfToken::new(hash_verifier("state", verifier.secret())))
             .add_scopes(sign_in.scopes.into_iter().map(Scope::new))
-            .add_extra_param("nonce", derive("nonce", verifier.secret()))
+            .add_extra_param("nonce", hash_verifier("nonce", verifier.secret()))
             .set_pkce_challenge(challenge);
         for (name, value) in sign_in.parameters {
             request = request.add_extra_param(name, value);
@@ -140,11 +140,11 @@ impl Oidc {
     }
 
     /// Exchanges the authorization code for tokens.
-    pub async fn finish(&self, origin: &str, callback: Callback) -> anyhow::Result<Grant> {
+    pub async fn finish_sign_in(&self, origin: &str, callback: Callback) -> anyhow::Result<Grant> {
         let Callback { code, state, iss, verifier } = callback;
-        ensure!(state == derive("state", &verifier), "the state does not match");
+        ensure!(state == hash_verifier("state", &verifier), "the state does not match");
         ensure!(iss.is_none_or(|iss| iss == self.issuer.url), "the response is from another issuer");
-        let nonce = derive("nonce", &verifier);
+        let nonce = hash_verifier("nonce", &verifier);
         let metadata = self.issuer.metadata().await?;
         let client = self.client(&metadata).set_redirect_uri(redirect_url(origin)?);
         let mut request = client.exchange_code(AuthorizationCode::new(code));
@@ -160,7 +160,7 @@ impl Oidc {
     async fn verify(&self, tokens: &Tokens, nonce: &str, subject: Option<&str>) -> anyhow::Result<Identity> {
         let token = tokens.id_token.clone().context("the issuer sent no ID token")?;
         let keys = self.issuer.get(&self.issuer.metadata().await?.jwks_uri).await?;
-        let expected = Expected { issuer: &self.issuer.url, client_id: self.client_id.as_str(), nonce, subject };
+        let expected = ExpectedClaims { issuer: &self.issuer.url, client_id: self.client_id.as_str(), nonce, subject };
         let claims = id_token::verify(&token, &keys, &expected).context("invalid ID token")?;
         let lifetime = Duration::from_secs((claims.exp as u64).saturating_sub(jsonwebtoken::get_current_timestamp()));
         Ok(Identity { token, subject: claims.sub, expires: Instant::now() + lifetime.min(SESSION_LIFETIME) })

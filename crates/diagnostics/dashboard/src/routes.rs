@@ -9,7 +9,7 @@ use http::header::UPGRADE;
 use http::{Method, StatusCode};
 use tokio::sync::Semaphore;
 
-use crate::access::Access;
+use crate::access::StreamAccess;
 use crate::api_path::{self, ApiPath};
 use crate::assets::{Asset, Assets};
 use crate::flags::Flags;
@@ -101,7 +101,7 @@ impl Dashboard {
 
     pub async fn handle(&self, request: Request, local_ip: IpAddr) -> Response {
         let route = Route::of(request.uri().path());
-        let mut response = match daemon::framing::refusal(&request) {
+        let mut response = match daemon::framing::reject_ambiguous_framing(&request) {
             Some(refusal) => refusal.map(Into::into),
             None => self.dispatch(route, request, local_ip).await.unwrap_or_else(Failure::into_response),
         };
@@ -112,13 +112,13 @@ impl Dashboard {
 
     async fn dispatch(&self, route: Route, request: Request, local_ip: IpAddr) -> Result<Response> {
         self.origins.check(request.headers(), local_ip)?;
-        let session = self.sessions.find(sign_in::secret(request.headers()), Instant::now());
+        let session = self.sessions.find(sign_in::session_secret(request.headers()), Instant::now());
         let session = session.ok_or_else(|| Failure::new(StatusCode::UNAUTHORIZED, "not signed in"));
         let not_found = || Failure::new(StatusCode::NOT_FOUND, "path not found");
         let uri = request.uri().clone();
         match (route, request.method().clone()) {
             (Route::Api, Method::GET | Method::HEAD | Method::POST | Method::PUT | Method::PATCH | Method::DELETE) => {
-                self.api(session?, request).await
+                self.proxy_api_request(session?, request).await
             }
             (Route::Stream, Method::GET) => self.websockets.stream(session?, request),
             (Route::Why, Method::GET) => {
@@ -141,13 +141,13 @@ impl Dashboard {
                 let oidc = self.oidc.clone().ok_or_else(not_found)?;
                 Box::pin(sign_in::finish_oidc(oidc, &self.upstream, self.sessions.clone(), request)).await
             }
-            (Route::Session, Method::GET) => Ok(self.describe(session.as_deref().ok())),
+            (Route::Session, Method::GET) => Ok(self.session_response(session.as_deref().ok())),
             (Route::Session, Method::POST) => sign_in::sign_in(&self.upstream, &self.sessions, request).await,
             (Route::Session, Method::DELETE) => {
                 if let Ok(session) = session {
                     self.sessions.close(&session);
                 }
-                Ok(self.describe(None))
+                Ok(self.session_response(None))
             }
             (Route::Page, Method::GET | Method::HEAD) => self.assets.page(),
             (Route::Asset, Method::GET | Method::HEAD) => self.assets.file(&uri.path()[ASSETS_PREFIX.len()..]),
@@ -160,13 +160,13 @@ impl Dashboard {
         }
     }
 
-    fn describe(&self, session: Option<&Session>) -> Response {
-        let mut description = sign_in::describe(&self.upstream, session);
+    fn session_response(&self, session: Option<&Session>) -> Response {
+        let mut description = sign_in::describe_session(&self.upstream, session);
         description["oidc"] = self.oidc.is_some().into();
         response::json(&description)
     }
 
-    async fn api(&self, session: Arc<Session>, request: Request) -> Result<Response> {
+    async fn proxy_api_request(&self, session: Arc<Session>, request: Request) -> Result<Response> {
         let path = ApiPath::parse(&request.uri().to_string())?;
         if path.is_terminal {
             self.websockets.terminal(session, path, request).await
@@ -176,7 +176,7 @@ impl Dashboard {
             let is_read = request.method() == Method::GET;
             let mut response = proxy::forward(&self.upstream, &session, path.clone(), request).await?;
             if is_read {
-                response.extensions_mut().insert(Access { upstream: self.upstream.clone(), session, path });
+                response.extensions_mut().insert(StreamAccess { upstream: self.upstream.clone(), session, path });
             }
             Ok(response)
         }

@@ -19,14 +19,14 @@ use crate::{proxy, websocket};
 const MAX_SIGN_IN_BYTES: usize = 16 << 10;
 
 /// Returns the session secret that a request presents, or an empty string.
-pub fn secret(headers: &HeaderMap) -> &str {
+pub fn session_secret(headers: &HeaderMap) -> &str {
     let bearer = headers.get(AUTHORIZATION).and_then(|value| value.to_str().ok()?.strip_prefix("Bearer "));
     // Browsers cannot set headers on WebSockets, and URLs end up in logs.
     bearer.or_else(|| websocket::protocols(headers).find_map(|name| name.strip_prefix("session."))).unwrap_or_default()
 }
 
 /// Describes the sign-in mode, and the session if there is one.
-pub fn describe(upstream: &Upstream, session: Option<&Session>) -> Value {
+pub fn describe_session(upstream: &Upstream, session: Option<&Session>) -> Value {
     let mode = if upstream.context().is_some() { "local" } else { "token" };
     let Some(session) = session else { return json!({"mode": mode, "authenticated": false}) };
     let account = session.user_name().strip_prefix("system:serviceaccount:").and_then(|rest| rest.split_once(':'));
@@ -39,16 +39,16 @@ pub async fn sign_in(upstream: &Upstream, sessions: &Sessions, request: Request)
     let body: Value = serde_json::from_slice(&body).unwrap_or_default();
     let token = body["token"].as_str().ok_or_else(|| Failure::bad_request("expected a JSON object with a token"))?;
     let user = match upstream.context() {
-        None => Some(review(upstream, token).await?),
+        None => Some(authenticate_token(upstream, token).await?),
         Some(_) if sessions.redeem_link(token, Instant::now()) => None,
         Some(_) => return Err(Failure::new(StatusCode::UNAUTHORIZED, "this link has expired or was already used")),
     };
     let (secret, session) = sessions.create(user, Instant::now());
-    Ok(signed_in(upstream, &session, secret))
+    Ok(sign_in_response(upstream, &session, secret))
 }
 
-fn signed_in(upstream: &Upstream, session: &Session, secret: String) -> Response {
-    let mut description = describe(upstream, Some(session));
+fn sign_in_response(upstream: &Upstream, session: &Session, secret: String) -> Response {
+    let mut description = describe_session(upstream, Some(session));
     description["session"] = secret.into();
     response::json(&description)
 }
@@ -64,7 +64,7 @@ fn oidc_failure(code: StatusCode, error: &anyhow::Error) -> Failure {
 }
 
 pub async fn start_oidc(oidc: &Oidc, headers: &HeaderMap) -> Result<Response> {
-    let attempt = oidc.start(&origin(headers)?).await;
+    let attempt = oidc.start_sign_in(&origin(headers)?).await;
     Ok(response::json(&attempt.map_err(|error| oidc_failure(StatusCode::BAD_GATEWAY, &error))?))
 }
 
@@ -76,9 +76,9 @@ pub async fn finish_oidc(
     request: Request,
 ) -> Result<Response> {
     let origin = origin(request.headers())?;
-    let grant = oidc.finish(&origin, proxy::read_json(request, MAX_SIGN_IN_BYTES).await?).await;
+    let grant = oidc.finish_sign_in(&origin, proxy::read_json(request, MAX_SIGN_IN_BYTES).await?).await;
     let grant = grant.map_err(|error| oidc_failure(StatusCode::UNAUTHORIZED, &error))?;
-    let user = review(upstream, &grant.identity.token).await.map_err(|failure| match failure.code {
+    let user = authenticate_token(upstream, &grant.identity.token).await.map_err(|failure| match failure.code {
         StatusCode::UNAUTHORIZED => Failure::new(
             failure.code,
             "the API server rejected the ID token; check its OIDC issuer, audience and claims",
@@ -86,7 +86,7 @@ pub async fn finish_oidc(
         _ => failure,
     })?;
     let (secret, session) = sessions.create(Some(user), Instant::now());
-    let response = signed_in(upstream, &session, secret);
+    let response = sign_in_response(upstream, &session, secret);
     tokio::spawn(async move {
         tokio::select! {
             () = oidc.refresh_until_expired(grant, &session) => sessions.close(&session),
@@ -97,7 +97,7 @@ pub async fn finish_oidc(
 }
 
 /// Authenticates a token by using it for a SelfSubjectReview.
-async fn review(upstream: &Upstream, pasted: &str) -> Result<User> {
+async fn authenticate_token(upstream: &Upstream, pasted: &str) -> Result<User> {
     let rejected = || Failure::new(StatusCode::UNAUTHORIZED, "the token is invalid or has expired");
     let token = pasted.trim_start_matches('\u{feff}').trim().trim_start_matches("Bearer ");
     if token.is_empty() || !token.bytes().all(|byte| byte.is_ascii_graphic()) {
@@ -110,10 +110,10 @@ async fn review(upstream: &Upstream, pasted: &str) -> Result<User> {
     let response = upstream.send(request, Some(&authorization)).await?;
     match response.status() {
         StatusCode::UNAUTHORIZED => return Err(rejected()),
-        code if !code.is_success() => return Err(upstream::failure(response).await),
+        code if !code.is_success() => return Err(upstream::failure_from_response(response).await),
         _ => {}
     }
-    let review = upstream::small_json(response).await;
+    let review = upstream::read_small_json(response).await;
     let name = review["status"]["userInfo"]["username"].as_str().filter(|name| *name != "system:anonymous");
     let name = name.ok_or_else(rejected)?;
     tracing::info!(user = name, "user signed in");

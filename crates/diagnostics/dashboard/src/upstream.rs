@@ -36,11 +36,11 @@ pub struct Upstream {
     /// The flags that select this cluster in suggested commands. Empty in a shared dashboard.
     pub command_flags: Vec<String>,
     client: Mutex<kube::Client>,
-    local: Option<Local>,
+    local: Option<LocalCredentials>,
 }
 
 /// The kubeconfig that supplies the credentials in local mode.
-struct Local {
+struct LocalCredentials {
     /// Always names a context, so that `kubectl config use-context` does not redirect an open page.
     args: ConnectArgs,
     server: http::Uri,
@@ -55,12 +55,12 @@ impl Upstream {
                 let context = flags.connect.context.clone().or(flags.connect.read()?.current_context);
                 let args = ConnectArgs { context, ..flags.connect.clone() };
                 let context = args.load()?;
-                let local = Local { args, server: context.server.clone(), reloaded: None.into() };
+                let local = LocalCredentials { args, server: context.server.clone(), reloaded: None.into() };
                 (local_client(context).await?, Some(local))
             }
         };
         let namespace = client.default_namespace().to_owned();
-        let command_flags = local.as_ref().map(|local| local.args.absolute_flags()).unwrap_or_default();
+        let command_flags = local.as_ref().map(|local| local.args.absolute_path_flags()).unwrap_or_default();
         Ok(Self { namespace, command_flags, client: Mutex::new(client), local })
     }
 
@@ -102,7 +102,7 @@ impl Upstream {
     }
 }
 
-impl Local {
+impl LocalCredentials {
     async fn reconnect(&self) -> anyhow::Result<kube::Client> {
         let context = self.args.load()?;
         anyhow::ensure!(context.server == self.server, "the context now names another server; restart to use it");
@@ -119,7 +119,8 @@ fn anonymous_client(server: &http::Uri, flags: &Flags) -> anyhow::Result<kube::C
         config.root_cert_file = Some(file.clone());
     }
     config.headers.push((USER_AGENT, format!("kube-dashboard/{}", daemon::VERSION).try_into()?));
-    let http: legacy::Client<_, Body> = http_builder().build(config.rustls_https_connector_with_connector(tcp())?);
+    let http: legacy::Client<_, Body> =
+        http_builder().build(config.rustls_https_connector_with_connector(tcp_connector())?);
     let service =
         tower::ServiceBuilder::new().layer(config.base_uri_layer()).layer(config.extra_headers_layer()?).service(http);
     Ok(kube::Client::new(service, config.default_namespace))
@@ -127,11 +128,11 @@ fn anonymous_client(server: &http::Uri, flags: &Flags) -> anyhow::Result<kube::C
 
 /// The client of local mode, which acts as the kubeconfig's user.
 async fn local_client(mut context: Kubeconfig) -> anyhow::Result<kube::Client> {
-    (context.settings.dial, context.settings.builder) = (Dial::new(tcp()), http_builder());
+    (context.settings.dial, context.settings.builder) = (Dial::new(tcp_connector()), http_builder());
     client::connect::connect_interactive(context, "kube-dashboard").await.context("failed to create the API client")
 }
 
-fn tcp() -> HttpConnector {
+fn tcp_connector() -> HttpConnector {
     let mut tcp = HttpConnector::new();
     tcp.enforce_http(false);
     tcp.set_nodelay(true);
@@ -152,14 +153,14 @@ fn http_builder() -> legacy::Builder {
 }
 
 /// Reads a short JSON response. Anything else gives `null`.
-pub async fn small_json(response: Response) -> Value {
+pub async fn read_small_json(response: Response) -> Value {
     let body = Limited::new(response.into_body(), MAX_SMALL_RESPONSE_BYTES).collect().await;
     body.ok().and_then(|body| serde_json::from_slice(&body.to_bytes()).ok()).unwrap_or_default()
 }
 
 /// Converts an error response of the API server.
-pub async fn failure(response: Response) -> Failure {
+pub async fn failure_from_response(response: Response) -> Failure {
     let code = response.status();
-    let message = small_json(response).await["message"].as_str().map(str::to_owned);
+    let message = read_small_json(response).await["message"].as_str().map(str::to_owned);
     Failure::new(code, message.unwrap_or_else(|| format!("the API server responded with {code}")))
 }

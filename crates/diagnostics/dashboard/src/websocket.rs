@@ -24,7 +24,7 @@ use tokio_tungstenite::tungstenite::handshake::derive_accept_key;
 use tokio_tungstenite::tungstenite::protocol::frame::coding::CloseCode;
 use tokio_tungstenite::tungstenite::protocol::{CloseFrame, Role, WebSocketConfig};
 
-use crate::access::Access;
+use crate::access::StreamAccess;
 use crate::api_path::{ApiPath, parameter};
 use crate::proxy::select_headers;
 use crate::response::{Failure, Request, Response, Result};
@@ -65,7 +65,7 @@ impl WebSockets {
         let path = ApiPath::parse(&parameter(request.uri(), "path").unwrap_or_default())?;
         let media_type = parameter(request.uri(), "accept").unwrap_or_else(|| "application/json, */*".to_owned());
         let get = http::Request::get(&path.uri).header(ACCEPT, media_type).body(Bytes::new())?;
-        let permits = self.reserve(&session)?;
+        let permits = self.acquire_permits(&session)?;
         let (upstream, authorization) = (self.upstream.clone(), session.authorization());
         let response = async move { upstream.send(get, authorization.as_ref()).await };
         self.spawn(session, path, permits, relay(hyper::upgrade::on(request), response.boxed()).boxed());
@@ -75,7 +75,7 @@ impl WebSockets {
     /// Tunnels `exec` or `attach` to the API server.
     pub async fn terminal(&self, session: Arc<Session>, path: ApiPath, request: Request) -> Result<Response> {
         let mut handshake = accept(&request, &TERMINAL_PROTOCOLS)?;
-        let permits = self.reserve(&session)?;
+        let permits = self.acquire_permits(&session)?;
         let offered = Vec::from_iter(protocols(request.headers()).filter(|name| TERMINAL_PROTOCOLS.contains(name)));
         let mut get = http::Request::get(&path.uri)
             .header(CONNECTION, "Upgrade")
@@ -89,14 +89,14 @@ impl WebSockets {
                 handshake.headers_mut().extend(select_headers(response.headers(), &["sec-websocket-protocol"]));
                 tunnel(browser, hyper::upgrade::on(response)).boxed()
             }
-            Ok(response) => report(browser, upstream::failure(response).await).boxed(),
-            Err(failure) => report(browser, failure).boxed(),
+            Ok(response) => send_failure(browser, upstream::failure_from_response(response).await).boxed(),
+            Err(failure) => send_failure(browser, failure).boxed(),
         };
         self.spawn(session, path, permits, task);
         Ok(handshake)
     }
 
-    fn reserve(&self, session: &Session) -> Result<Permits> {
+    fn acquire_permits(&self, session: &Session) -> Result<Permits> {
         match [&session.websockets, &self.limit].map(|limit| limit.clone().try_acquire_owned()) {
             [Ok(own), Ok(shared)] => Ok([own, shared]),
             _ => Err(Failure::new(StatusCode::TOO_MANY_REQUESTS, "too many open streams; close some tabs")),
@@ -110,7 +110,7 @@ impl WebSockets {
         permits: Permits,
         task: BoxFuture<'static, anyhow::Result<()>>,
     ) {
-        let (open, access) = (self.open.clone(), Access { upstream: self.upstream.clone(), session, path });
+        let (open, access) = (self.open.clone(), StreamAccess { upstream: self.upstream.clone(), session, path });
         tokio::spawn(async move {
             open.inc();
             tokio::select! {
@@ -144,11 +144,11 @@ fn accept(request: &Request, supported: &[&str]) -> Result<Response> {
 }
 
 async fn tunnel(browser: OnUpgrade, server: OnUpgrade) -> anyhow::Result<()> {
-    daemon::join::join(TokioIo::new(browser.await?), TokioIo::new(server.await?)).await;
+    daemon::join::copy_bidirectional(TokioIo::new(browser.await?), TokioIo::new(server.await?)).await;
     Ok(())
 }
 
-async fn report(browser: OnUpgrade, failure: Failure) -> anyhow::Result<()> {
+async fn send_failure(browser: OnUpgrade, failure: Failure) -> anyhow::Result<()> {
     let mut socket = open(browser).await?;
     socket.send(Message::binary([&[ERROR_CHANNEL], failure.status().to_string().as_bytes()].concat())).await?;
     close(socket, CloseCode::Normal).await
@@ -158,13 +158,13 @@ async fn relay(browser: OnUpgrade, response: BoxFuture<'static, Result<Response>
     let mut socket = open(browser).await?;
     let mut response = tokio::select! {
         response = response => response.unwrap_or_else(Failure::into_response),
-        () = closed(&mut socket) => return Ok(()),
+        () = wait_until_closed(&mut socket) => return Ok(()),
     };
     socket.send(Message::text(json!({"status": response.status().as_u16()}).to_string())).await?;
     loop {
         let frame = tokio::select! {
             frame = response.body_mut().frame() => frame,
-            () = closed(&mut socket) => return Ok(()),
+            () = wait_until_closed(&mut socket) => return Ok(()),
         };
         match frame {
             Some(Ok(frame)) => socket.send(Message::Binary(frame.into_data().unwrap_or_default())).await?,
@@ -183,11 +183,11 @@ async fn open(browser: OnUpgrade) -> anyhow::Result<Socket> {
 }
 
 /// Answers control frames until the browser closes the socket.
-async fn closed(socket: &mut Socket) {
+async fn wait_until_closed(socket: &mut Socket) {
     while let Some(Ok(_)) = socket.next().await {}
 }
 
 async fn close(mut socket: Socket, code: CloseCode) -> anyhow::Result<()> {
     socket.send(Message::Close(Some(CloseFrame { code, reason: "".into() }))).await?;
-    Ok(tokio::time::timeout(CLOSE_TIMEOUT, closed(&mut socket)).await?)
+    Ok(tokio::time::timeout(CLOSE_TIMEOUT, wait_until_closed(&mut socket)).await?)
 }

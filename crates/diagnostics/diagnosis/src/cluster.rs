@@ -1,6 +1,6 @@
 //! Read access to a cluster's objects.
 //!
-//! A [`source::ClusterSource`] supplies objects as JSON, and [`object::Object`] reads their fields. In a scan, an
+//! A [`source::Source`] supplies objects as JSON, and [`object::Object`] reads their fields. In a scan, an
 //! [`inventory::ScanInventory`] lists each kind once.
 
 pub mod health;

@@ -37,8 +37,8 @@ pub fn explain(source: &dyn Source, object: &Value, to: Option<&Destination>, no
         cx.with_object(object, |cx| field_conflict::check_history(cx, object.namespace()));
         reference.to_string()
     };
-    silence::mark(&mut cx);
-    change::attach(&mut cx, object.namespace());
+    silence::mark_silenced(&mut cx);
+    change::attach_causing_changes(&mut cx, object.namespace());
     cx.finish(Some(reference), &subject)
 }
 
@@ -51,7 +51,7 @@ pub fn explain_absence(
     now: Timestamp,
 ) -> Option<Diagnosis> {
     let (mut cx, reference) = (Investigation::new(source, now, rules::apply), Reference::named(kind, namespace, name));
-    producer::find(&mut cx, &reference, true)?;
+    producer::find_producer(&mut cx, &reference, true)?;
     let object = json!({"apiVersion": reference.api_version, "kind": kind.kind, "metadata": reference});
     cx.with_object(&object, |cx| {
         missing::report(cx, missing::cause(kind.kind), kind, namespace, name);
@@ -59,8 +59,8 @@ pub fn explain_absence(
     });
     let subject = reference.to_string();
     (cx.findings.len() > 1).then(|| {
-        silence::mark(&mut cx);
-        change::attach(&mut cx, namespace);
+        silence::mark_silenced(&mut cx);
+        change::attach_causing_changes(&mut cx, namespace);
         cx.finish(Some(reference), &subject)
     })
 }

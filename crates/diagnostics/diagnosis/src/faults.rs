@@ -9,7 +9,7 @@ use crate::checks::custom::conditions;
 use crate::checks::network::service;
 use crate::checks::nodes::{node, node_setup, pod_network};
 use crate::checks::storage::{volume, volume_node};
-use crate::cluster::inventory::Inventory;
+use crate::cluster::inventory::ScanInventory;
 use crate::cluster::object::{Object as _, statuses};
 use crate::cluster::source::{self, Kind, NOTABLE_EVENTS, POD, SERVICE, Source};
 use crate::custom_resources::catalog::Catalog;
@@ -22,7 +22,7 @@ use crate::findings::report::{Cause, Reference};
 use crate::syntax::text::{self, escape};
 
 /// Setup failures are reported after this time, because a CNI plugin fails briefly while it starts.
-const SETUP_SECONDS: i64 = 20;
+const SETUP_GRACE_SECONDS: i64 = 20;
 
 const CHECKS: [(Kind<'static>, Check); 5] = [
     (source::NODE, node::check_conditions),
@@ -52,7 +52,7 @@ pub fn cluster_faults(source: &dyn Source, now: Timestamp) -> Result<Vec<Cluster
     lists.extend([POD, SERVICE, source::ENDPOINT_SLICE].map(|kind| kind.within("")));
     lists.push(source::EVENT.within("").fields(NOTABLE_EVENTS));
     source.prefetch(&lists);
-    let inventory = Inventory::new(source, "", now).map_err(|reason| format!("failed to list pods: {reason}"))?;
+    let inventory = ScanInventory::new(source, "", now).map_err(|reason| format!("failed to list pods: {reason}"))?;
     let mut cx = Investigation::new(&inventory, now, |_, _| {});
     cx.inventory = Some(&inventory);
     // Custom kinds are needed only to read the silence annotation on the owner of a faulty object.
@@ -67,14 +67,14 @@ pub fn cluster_faults(source: &dyn Source, now: Timestamp) -> Result<Vec<Cluster
     pod_network::visit_unhealthy(&mut cx, &pods, &mut |cx, pod, events| {
         examine(cx, pod, |cx| check_setup(cx, pod, events))
     });
-    pod_network::check_addresses(&mut cx, &pods);
+    pod_network::check_duplicate_ips(&mut cx, &pods);
     pod_network::check_probes(&mut cx, &pods);
-    silence::mark(&mut cx);
+    silence::mark_silenced(&mut cx);
     let mut diagnosis = cx.finish(None, "the cluster");
     if let Some(failed) = diagnosis.unchecked.first().filter(|_| diagnosis.findings.is_empty()) {
         return Err(format!("failed to read {}: {}", failed.what, failed.reason));
     }
-    diagnosis.findings.sort_by_key(|it| (it.object.kind != "Node", overview::rank(it)));
+    diagnosis.findings.sort_by_key(|it| (it.object.kind != "Node", overview::sort_key(it)));
     Ok(diagnosis.findings.iter().map(describe).collect())
 }
 
@@ -106,7 +106,7 @@ fn check_setup(cx: &mut Investigation<'_>, pod: &Value, events: &Events) {
     };
     let failure = events.latest(|it| it.is_warning && matches!(&*it.reason, "FailedCreatePodSandBox" | "FailedMount"));
     if let Some(event) =
-        failure.filter(|_| waited >= SETUP_SECONDS && !statuses(pod).any(|it| it.has("/state/running")))
+        failure.filter(|_| waited >= SETUP_GRACE_SECONDS && !statuses(pod).any(|it| it.has("/state/running")))
     {
         node_setup::report(cx, pod, event);
     }
@@ -118,7 +118,7 @@ fn check_volume(cx: &mut Investigation<'_>, object: &Value) {
         return;
     }
     // A CSI volume may be in a zone that has nodes only while pods need them.
-    let pods = volume::users(cx, &serde_json::json!({"metadata": claim})).unwrap_or_default();
+    let pods = volume::pods_using_claim(cx, &serde_json::json!({"metadata": claim})).unwrap_or_default();
     if pods.iter().all(|pod| pod.is_finished()) {
         cx.findings.truncate(first);
     }

@@ -1,7 +1,7 @@
 //! Finds the root cause of a broken Kubernetes object.
 //!
 //! [`explain`] starts at one object and follows owners, selectors and references. [`scan()`] does so for every object.
-//! This crate is pure: it reads a [`ClusterSource`], and the time is an argument. A check is one file and a row in
+//! This crate is pure: it reads a [`Source`], and the time is an argument. A check is one file and a row in
 //! `checks/rules.rs`, or in `checks/containers/running.rs` if it examines a container's program. Every check observes
 //! three invariants:
 //!
@@ -23,13 +23,13 @@ mod syntax;
 mod tests;
 
 pub use changes::change::describe_deletion;
-pub use cluster::source::{Connection, Kind, NAMESPACE, NODE, POD, Query, Resource, Source};
+pub use cluster::source::{ConnectResult, Kind, NAMESPACE, NODE, POD, Query, Resource, Source};
 pub use diagnose::{explain, explain_absence};
 pub use evidence::missing::suggest_name;
 pub use faults::{ClusterFault, cluster_faults};
 pub use findings::outcome::Diagnosis;
 pub use findings::problem::{Change, Problem};
-pub use findings::report::{Cause, Reference, Unchecked, Verdict};
+pub use findings::report::{Cause, Reference, SkippedCheck, Verdict};
 pub use scan::scan;
 pub use syntax::destination::Destination;
 pub use syntax::text::{escape, json_text};

@@ -10,7 +10,7 @@ use crate::changes::{change, field_conflict};
 use crate::checks::custom::monitor;
 use crate::checks::nodes::pod_network;
 use crate::checks::rules;
-use crate::cluster::inventory::{Inventory, LIMIT_REACHED};
+use crate::cluster::inventory::{LIMIT_REACHED, ScanInventory};
 use crate::cluster::object::{Object as _, elapsed};
 use crate::cluster::source::{self, Kind, Resource, Source};
 use crate::custom_resources::catalog::{Catalog, Entry};
@@ -57,7 +57,7 @@ const MAX_PROBLEMS: usize = 20_000;
 /// Diagnoses a namespace, or the cluster if `namespace` is `None`. Fails if its pods cannot be listed.
 pub fn scan(source: &dyn Source, namespace: Option<&str>, now: Timestamp) -> Result<Diagnosis, String> {
     let scope = namespace.unwrap_or_default();
-    let inventory = Inventory::new(source, scope, now)?;
+    let inventory = ScanInventory::new(source, scope, now)?;
     let mut cx = Investigation::new(&inventory, now, rules::apply);
     cx.inventory = Some(&inventory);
     let uids_with_warnings =
@@ -79,16 +79,16 @@ pub fn scan(source: &dyn Source, namespace: Option<&str>, now: Timestamp) -> Res
     examine_custom(&mut cx, &inventory, namespace);
     let pods = inventory.table(source::POD, scope)?;
     cx.optional(|cx| {
-        pod_network::check_addresses(cx, &pods);
+        pod_network::check_duplicate_ips(cx, &pods);
         pod_network::check_probes(cx, &pods);
         pod_network::check_logs(cx);
     });
     field_conflict::check_history(&mut cx, scope);
-    silence::mark(&mut cx);
-    change::attach(&mut cx, scope);
+    silence::mark_silenced(&mut cx);
+    change::attach_causing_changes(&mut cx, scope);
     let subject = namespace.map_or("the cluster".to_owned(), |namespace| format!("namespace {namespace}"));
     let mut diagnosis = cx.finish(None, &subject);
-    diagnosis.findings.sort_by_key(overview::rank);
+    diagnosis.findings.sort_by_key(overview::sort_key);
     Ok(diagnosis)
 }
 
@@ -118,7 +118,7 @@ fn uids_with_warnings(source: &dyn Source, namespace: &str) -> Result<BTreeSet<S
     Ok(uids)
 }
 
-fn examine_custom(cx: &mut Investigation<'_>, inventory: &Inventory<'_>, namespace: Option<&str>) {
+fn examine_custom(cx: &mut Investigation<'_>, inventory: &ScanInventory<'_>, namespace: Option<&str>) {
     let is_done = |it: &Resource| OPTIONAL_KINDS.iter().any(|kind| kind.group == it.group && kind.kind == it.kind);
     let is_wanted = |it: &&Rc<Resource>| !is_done(it) && (it.namespaced || namespace.is_none());
     let kinds = cx.catalog.kinds().map(|all| Vec::from_iter(all.iter().filter(is_wanted).cloned()));
@@ -153,7 +153,7 @@ fn examine_custom(cx: &mut Investigation<'_>, inventory: &Inventory<'_>, namespa
 
 fn examine(
     cx: &mut Investigation<'_>,
-    inventory: &Inventory<'_>,
+    inventory: &ScanInventory<'_>,
     kind: Kind<'_>,
     namespace: &str,
 ) -> Result<(), String> {

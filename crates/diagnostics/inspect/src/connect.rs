@@ -30,12 +30,12 @@ impl ConnectArgs {
     fn load_with(&self, overrides: &Overrides) -> Result<client::kubeconfig::Kubeconfig, Error> {
         let needs_context = !overrides.selects_cluster();
         let files = if needs_context { self.files()? } else { self.files().unwrap_or_default() };
-        let mut merged = if needs_context { merge(&files)? } else { merge_any(&files)? };
+        let mut merged = if needs_context { merge(&files)? } else { merge_without_context(&files)? };
         let name = self.context.clone().or(merged.current_context).unwrap_or_default();
         if name.is_empty() && needs_context {
-            return Err(invalid(KubeconfigError::CurrentContextNotSet));
+            return Err(invalid_kubeconfig(KubeconfigError::CurrentContextNotSet));
         } else if !name.is_empty() && !merged.contexts.iter().any(|context| context.name == name) {
-            return Err(invalid(KubeconfigError::LoadContext(name)));
+            return Err(invalid_kubeconfig(KubeconfigError::LoadContext(name)));
         }
         merged.current_context = Some(name);
         let merged = overrides.apply(merged)?;
@@ -65,7 +65,7 @@ impl ConnectArgs {
     }
 
     /// Like [`Self::cluster_flags`], for a shell with another directory and environment. No flag can name several files.
-    pub fn absolute_flags(&self) -> Vec<String> {
+    pub fn absolute_path_flags(&self) -> Vec<String> {
         let only = self.files().ok().filter(|files| files.len() == 1).and_then(|mut files| files.pop());
         Self { kubeconfig: only.map(|file| std::path::absolute(&file).unwrap_or(file)), ..self.clone() }.cluster_flags()
     }
@@ -87,7 +87,7 @@ impl ConnectArgs {
 }
 
 fn merge(files: &[PathBuf]) -> Result<Kubeconfig, Error> {
-    let all = merge_any(files)?;
+    let all = merge_without_context(files)?;
     if all.contexts.is_empty() {
         let files = Vec::from_iter(files.iter().map(|file| file.to_string_lossy())).join(":");
         return Err(Error::Invalid(format!("kubeconfig {files} has no contexts")));
@@ -96,7 +96,7 @@ fn merge(files: &[PathBuf]) -> Result<Kubeconfig, Error> {
 }
 
 /// Like [`merge`], but needs no context.
-fn merge_any(files: &[PathBuf]) -> Result<Kubeconfig, Error> {
+fn merge_without_context(files: &[PathBuf]) -> Result<Kubeconfig, Error> {
     let mut all = Kubeconfig::default();
     for file in files {
         all = Kubeconfig::read_from(file).and_then(|next| all.merge(without_empty_paths(next, file))).map_err(
@@ -125,7 +125,7 @@ fn without_empty_paths(mut config: Kubeconfig, file: &Path) -> Kubeconfig {
     config
 }
 
-fn invalid(error: KubeconfigError) -> Error {
+fn invalid_kubeconfig(error: KubeconfigError) -> Error {
     Error::Invalid(match error {
         KubeconfigError::LoadContext(name) => format!("the kubeconfig has no context {name:?}"),
         KubeconfigError::CurrentContextNotSet => "the kubeconfig has no current context; pass --context".to_owned(),

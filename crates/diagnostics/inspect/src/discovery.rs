@@ -17,7 +17,7 @@ pub async fn resolve(api: &dyn Transport, name: &str) -> Result<Resource, Error>
         return Ok(found);
     }
     let (groups, mut failure) = (get_json(api, "/apis").await?, None);
-    for (group, version) in candidates(&groups, qualifier) {
+    for (group, version) in candidate_group_versions(&groups, qualifier) {
         match get_json(api, &format!("/apis/{group}/{version}")).await.map(|list| find(&list, group, version, short)) {
             Ok(Some(found)) => return Ok(found),
             Ok(None) => {}
@@ -28,7 +28,7 @@ pub async fn resolve(api: &dyn Transport, name: &str) -> Result<Resource, Error>
 }
 
 /// The types in an aggregated discovery document that can be listed and watched. `None` for another document.
-pub fn watchable(discovery: &Value) -> Option<Vec<Resource>> {
+pub fn watchable_resources(discovery: &Value) -> Option<Vec<Resource>> {
     let mut all = Vec::<Resource>::new();
     for group in discovery.get("items").map(items)? {
         let first = all.len();
@@ -57,7 +57,7 @@ fn items(list: &Value) -> &[Value] {
 }
 
 /// The group versions to search. As in kubectl, a prefix of the group is enough.
-fn candidates<'a>(groups: &'a Value, qualifier: &str) -> Vec<(&'a str, &'a str)> {
+fn candidate_group_versions<'a>(groups: &'a Value, qualifier: &str) -> Vec<(&'a str, &'a str)> {
     let mut all = Vec::new();
     for group in items(&groups["groups"]) {
         let name = group["name"].as_str().unwrap_or_default();

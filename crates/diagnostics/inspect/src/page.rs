@@ -4,7 +4,7 @@ use serde_json::Value;
 use skim::{Skim, Token};
 
 /// Returns the text of each item, and the continue token, which is empty on the last page.
-pub fn split(body: &[u8]) -> Result<(Vec<&[u8]>, String), String> {
+pub fn split_items(body: &[u8]) -> Result<(Vec<&[u8]>, String), String> {
     let (mut items, mut metadata) = (Vec::new(), &b"null"[..]);
     let result = Skim::<skim::Error>::new(body).members(|json, name| match name {
         b"items" if json.clone().token()? != Token::Null => json.items(|json| json.skip().map(|item| items.push(item))),
@@ -19,7 +19,7 @@ pub fn parse(item: &[u8]) -> Result<Value, String> {
     String::from_utf8_lossy(item).parse().map_err(|error| format!("invalid list response: {error}"))
 }
 
-pub fn select(item: &[u8], fields: skim::Fields) -> Result<Value, String> {
+pub fn parse_fields(item: &[u8], fields: skim::Fields) -> Result<Value, String> {
     let mut kept = Vec::new();
     skim::prune(&mut Skim::new(item), fields, &mut kept).map_err(|_| "invalid list response".to_owned())?;
     parse(&kept)

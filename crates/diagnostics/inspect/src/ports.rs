@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use diagnosis::Connection::{self, Refused, Silent, TimedOut};
+use diagnosis::ConnectResult::{self, Refused, Silent, TimedOut};
 
 const FIRST_WAIT: Duration = Duration::from_secs(2);
 const LATER_WAIT: Duration = Duration::from_secs(1);
@@ -16,7 +16,7 @@ const MAX_TIMEOUTS: usize = 100;
 const UNUSED_PORT: u16 = 1;
 
 /// Connects to a port of one pod, with HTTP or else TLS, and waits at most the given time.
-type Attempt<'a> = &'a dyn Fn(u16, bool, Duration) -> Result<Connection, String>;
+type ConnectFn<'a> = &'a dyn Fn(u16, bool, Duration) -> Result<ConnectResult, String>;
 
 #[derive(Default)]
 pub struct PortProber {
@@ -26,7 +26,7 @@ pub struct PortProber {
 }
 
 impl PortProber {
-    pub fn check(&mut self, port: u16, is_http: bool, attempt: Attempt<'_>) -> Result<Connection, String> {
+    pub fn check(&mut self, port: u16, is_http: bool, attempt: ConnectFn<'_>) -> Result<ConnectResult, String> {
         let wait = match self.timeouts {
             0 => FIRST_WAIT,
             MAX_TIMEOUTS.. => return Err(format!("{MAX_TIMEOUTS} ports did not respond; name a Service")),
@@ -68,7 +68,7 @@ mod tests {
 
     #[test]
     fn a_slow_page_is_not_a_hung_server() {
-        for (handshake, expected) in [(TimedOut, Silent), (Connection::Accepted, Connection::Accepted)] {
+        for (handshake, expected) in [(TimedOut, Silent), (ConnectResult::Accepted, ConnectResult::Accepted)] {
             let attempt = |port, is_http, _| {
                 Ok(match (port, is_http) {
                     (80, true) => TimedOut,

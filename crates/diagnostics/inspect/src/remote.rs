@@ -7,13 +7,13 @@ use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
-use diagnosis::{Connection, Kind, NODE, POD, Query, Resource, Source};
+use diagnosis::{ConnectResult, Kind, NODE, POD, Query, Resource, Source};
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use serde_json::Value;
 use skim::Fields;
 use tokio::sync::{mpsc, oneshot};
 
-use crate::discovery::{resolve, watchable};
+use crate::discovery::{resolve, watchable_resources};
 use crate::page;
 use crate::ports::PortProber;
 use crate::target::is_path_segment;
@@ -60,7 +60,7 @@ pub async fn run<T: Send + 'static>(
             round_trip: Cell::new(MAX_ROUND_TRIP),
         })
     });
-    _ = tokio::time::timeout(TIME_LIMIT, serve(api, receiver)).await;
+    _ = tokio::time::timeout(TIME_LIMIT, serve_reads(api, receiver)).await;
     worker.await.map_err(|error| Error::Transport(format!("the diagnosis failed: {error}")))
 }
 
@@ -79,7 +79,7 @@ enum Read {
     Pages { paths: Vec<String>, reply: Reply<Vec<Result<Body, Error>>> },
 }
 
-async fn serve(api: &dyn Transport, mut reads: mpsc::Receiver<Read>) {
+async fn serve_reads(api: &dyn Transport, mut reads: mpsc::Receiver<Read>) {
     while let Some(read) = reads.recv().await {
         match read {
             Read::Body { path, accept, limit, time, reply } => {
@@ -123,7 +123,7 @@ impl RemoteSource {
     }
 
     /// Timeouts are counted for each `group` of reads.
-    fn body(&self, group: &'static str, path: String, time: Duration) -> Result<Vec<u8>, Error> {
+    fn fetch_body(&self, group: &'static str, path: String, time: Duration) -> Result<Vec<u8>, Error> {
         let mut timeouts = self.timeouts.borrow_mut();
         let timeouts = timeouts.entry(group).or_default();
         if *timeouts < MAX_TIMEOUTS {
@@ -137,7 +137,7 @@ impl RemoteSource {
     }
 
     fn timeline(&self, namespace: &str, filter: &str) -> Result<Vec<Value>, String> {
-        match self.body("history", TIMELINE.path(namespace, "") + "?limit=2000" + filter, EVIDENCE_TIMEOUT) {
+        match self.fetch_body("history", TIMELINE.path(namespace, "") + "?limit=2000" + filter, EVIDENCE_TIMEOUT) {
             Ok(body) => page::array_field(&body, "changes"),
             Err(Error::Api { code: 404, .. }) => Err("the API server keeps no history".to_owned()),
             Err(error) => Err(error.to_string()),
@@ -168,7 +168,7 @@ impl RemoteSource {
                 Err(Error::Api { code: 404, .. }) if query.kind.group == "gateway.networking.k8s.io" => return Ok(()),
                 other => other.map_err(|error| error.to_string())?,
             };
-            let (items, next) = page::split(&body)?;
+            let (items, next) = page::split_items(&body)?;
             items.into_iter().try_for_each(&mut *visit)?;
             if next.is_empty() {
                 return Ok(());
@@ -196,7 +196,7 @@ impl Source for RemoteSource {
         }
         let (group, time) =
             if kind.group == "metrics.k8s.io" { ("metrics", METRICS_TIMEOUT) } else { ("object", TIME_LIMIT) };
-        match self.body(group, kind.path(namespace, name), time).and_then(|body| parse(&body)) {
+        match self.fetch_body(group, kind.path(namespace, name), time).and_then(|body| parse(&body)) {
             Ok(object) => Ok(Some(kind.add_type_meta(object))),
             Err(Error::Api { code: 404, .. }) => Ok(None),
             Err(error) => Err(error.to_string()),
@@ -206,7 +206,7 @@ impl Source for RemoteSource {
     fn list(&self, query: Query<'_>, visit: &mut dyn FnMut(Value)) -> Result<(), String> {
         const KEPT_FIELDS: Fields = Fields::Except(&[("metadata", Fields::Except(&[("managedFields", Fields::None)]))]);
         self.pages(query, ACCEPT_ANY, &mut |item| {
-            page::select(item, KEPT_FIELDS).map(|item| visit(query.kind.add_type_meta(item)))
+            page::parse_fields(item, KEPT_FIELDS).map(|item| visit(query.kind.add_type_meta(item)))
         })
     }
 
@@ -219,7 +219,7 @@ impl Source for RemoteSource {
             Fields::Only(&[("metadata", Fields::Only(&[("namespace", Fields::All), ("name", Fields::All)]))]);
         let mut names = Vec::new();
         self.pages(query, ACCEPT_METADATA, &mut |item| {
-            let item = page::select(item, KEPT_FIELDS)?;
+            let item = page::parse_fields(item, KEPT_FIELDS)?;
             let field = |name: &str| item["metadata"][name].as_str().unwrap_or_default().to_owned();
             names.push((field("namespace"), field("name")));
             Ok(())
@@ -234,7 +234,7 @@ impl Source for RemoteSource {
         let mut log = Vec::new();
         for lines in LOG_LINES {
             log = self
-                .body("log", format!("{path}&tailLines={lines}"), EVIDENCE_TIMEOUT)
+                .fetch_body("log", format!("{path}&tailLines={lines}"), EVIDENCE_TIMEOUT)
                 .map_err(|error| error.to_string())?;
             if log.len() < LOG_BYTES {
                 break;
@@ -245,7 +245,7 @@ impl Source for RemoteSource {
         Ok(String::from_utf8_lossy(&log).into_owned())
     }
 
-    fn resolve(&self, name: &str) -> Result<Resource, String> {
+    fn resolve_resource(&self, name: &str) -> Result<Resource, String> {
         self.call(|reply| Read::Resource { name: name.to_owned(), reply }).map_err(|error| error.to_string())
     }
 
@@ -254,7 +254,7 @@ impl Source for RemoteSource {
         let body =
             self.call(|reply| Read::Body { path, accept: ACCEPT_AGGREGATED_DISCOVERY, limit, time: TIME_LIMIT, reply });
         if let Body::Complete(body) = body.map_err(|error| error.to_string())?
-            && let Some(kinds) = watchable(&page::parse(&body)?)
+            && let Some(kinds) = watchable_resources(&page::parse(&body)?)
         {
             return Ok(kinds);
         }
@@ -269,7 +269,7 @@ impl Source for RemoteSource {
         self.prefetched.replace(paths.into_iter().zip(pages).collect());
     }
 
-    fn connect(&self, namespace: &str, pod: &str, port: u16, is_http: bool) -> Result<Connection, String> {
+    fn connect(&self, namespace: &str, pod: &str, port: u16, is_http: bool) -> Result<ConnectResult, String> {
         self.ports.borrow_mut().check(port, is_http, &|port, is_http, wait| {
             // Servers of other protocols reject a TLS handshake, but might act on the text of a request.
             let (scheme, pods) = (if is_http { "http" } else { "https" }, POD.path(namespace, ""));
@@ -277,21 +277,21 @@ impl Source for RemoteSource {
             // After a timeout, the client may need a new connection.
             let time = wait + 3 * self.round_trip.get();
             match self.call(|reply| Read::Body { path, accept: ACCEPT_ANY, limit: MAX_RESPONSE_BYTES, time, reply }) {
-                Ok(Body::TimedOut) => Ok(Connection::TimedOut),
-                Ok(_) => Ok(Connection::Accepted),
-                Err(Error::Api { code, message }) => proxy_result(code, &message, port).ok_or(message),
+                Ok(Body::TimedOut) => Ok(ConnectResult::TimedOut),
+                Ok(_) => Ok(ConnectResult::Accepted),
+                Err(Error::Api { code, message }) => classify_proxy_error(code, &message, port).ok_or(message),
                 Err(error) => Err(error.to_string()),
             }
         })
     }
 
-    fn versions(&self, kind: Kind<'_>, namespace: &str, name: &str) -> Result<Vec<Value>, String> {
-        let body = self.body("history", kind.path(namespace, name) + "/history", EVIDENCE_TIMEOUT);
+    fn object_history(&self, kind: Kind<'_>, namespace: &str, name: &str) -> Result<Vec<Value>, String> {
+        let body = self.fetch_body("history", kind.path(namespace, name) + "/history", EVIDENCE_TIMEOUT);
         page::array_field(&body.map_err(|error| error.to_string())?, "versions")
     }
 
-    fn kubelet(&self, node: &str, path: &str) -> Result<String, String> {
-        let body = self.body("kubelet", format!("{}/proxy/{path}", NODE.path("", node)), EVIDENCE_TIMEOUT);
+    fn read_kubelet_path(&self, node: &str, path: &str) -> Result<String, String> {
+        let body = self.fetch_body("kubelet", format!("{}/proxy/{path}", NODE.path("", node)), EVIDENCE_TIMEOUT);
         Ok(String::from_utf8_lossy(&body.map_err(|error| error.to_string())?).into_owned())
     }
 
@@ -299,7 +299,7 @@ impl Source for RemoteSource {
         self.timeline(namespace, if with_controllers { CONTROLLER_CHANGES } else { "" })
     }
 
-    fn changes_in(&self, namespaces: &[&str]) -> Result<Vec<Value>, String> {
+    fn changes_in_namespaces(&self, namespaces: &[&str]) -> Result<Vec<Value>, String> {
         let parameter = |name: &&str| format!("&inNamespace={}", utf8_percent_encode(name, NON_ALPHANUMERIC));
         let filter = String::from_iter(namespaces.iter().map(parameter));
         self.timeline("", if filter.len() > MAX_FILTER_BYTES { "" } else { &filter })
@@ -307,18 +307,18 @@ impl Source for RemoteSource {
 }
 
 /// Classifies an error of the API server's pod proxy. Returns `None` if it does not show whether the port is open.
-pub fn proxy_result(code: u16, message: &str, port: u16) -> Option<Connection> {
+pub fn classify_proxy_error(code: u16, message: &str, port: u16) -> Option<ConnectResult> {
     let message = message.to_lowercase();
     let Some(failure) = message.strip_prefix("error trying to reach service") else {
         // An error without a `Status` message is the pod's own HTTP response.
-        return message.starts_with("the api server responded with").then_some(Connection::Http(code));
+        return message.starts_with("the api server responded with").then_some(ConnectResult::Http(code));
     };
     if failure.contains("connection refused") {
         // The refusal counts only if it names the pod's port, because an egress proxy can also refuse a connection.
-        return failure.contains(&format!(":{port}:")).then_some(Connection::Refused);
+        return failure.contains(&format!(":{port}:")).then_some(ConnectResult::Refused);
     }
     ["tls", "eof", "reset", "malformed", "proxy backend"]
         .iter()
         .any(|it| failure.contains(it))
-        .then_some(Connection::Accepted)
+        .then_some(ConnectResult::Accepted)
 }

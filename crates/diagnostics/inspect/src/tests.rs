@@ -78,11 +78,12 @@ fn aggregated_discovery_gives_each_watchable_type_once() {
     let resource = |plural, verbs: &[&str]| json!({"resource": plural, "responseKind": {"kind": "K"}, "scope": "Cluster", "verbs": verbs});
     let [new, old] = ["new", "old"].map(|plural| resource(plural, &["list", "watch"]));
     let versions = json!([{"version": "v2", "resources": [new, resource("metrics", &["list"])]}, {"version": "v1", "resources": [new, old]}]);
-    let found =
-        crate::discovery::watchable(&json!({"items": [{"metadata": {"name": "a.test"}, "versions": versions}]}));
+    let found = crate::discovery::watchable_resources(
+        &json!({"items": [{"metadata": {"name": "a.test"}, "versions": versions}]}),
+    );
     let paths = Vec::from_iter(found.expect("aggregated").iter().map(|it| it.path("n", "")));
     assert_eq!(paths, ["/apis/a.test/v2/new", "/apis/a.test/v1/old"]);
-    assert!(crate::discovery::watchable(&json!({"groups": []})).is_none());
+    assert!(crate::discovery::watchable_resources(&json!({"groups": []})).is_none());
 }
 
 #[tokio::test]
@@ -133,7 +134,7 @@ fn random_arguments_round_trip_or_fail_and_print_safely() {
 
 #[test]
 fn only_the_pods_own_answer_says_whether_a_port_is_open() {
-    use diagnosis::Connection::{Accepted, Http, Refused};
+    use diagnosis::ConnectResult::{Accepted, Http, Refused};
     for (message, expected) in [
         ("error trying to reach service: dial tcp 10.0.0.1:80: connect: connection refused", Some(Refused)),
         ("error trying to reach service: dial tcp 10.0.0.1:80: Connection refused (os error 111)", Some(Refused)),
@@ -143,7 +144,7 @@ fn only_the_pods_own_answer_says_whether_a_port_is_open() {
         ("the API server responded with 503 Service Unavailable", Some(Http(503))),
         ("pods \"tls\" is forbidden", None),
     ] {
-        assert_eq!(crate::remote::proxy_result(503, message, 80), expected, "{message}");
+        assert_eq!(crate::remote::classify_proxy_error(503, message, 80), expected, "{message}");
     }
 }
 
@@ -157,7 +158,7 @@ async fn a_deleted_target_has_an_undo_for_the_same_cluster() {
     let args =
         crate::connect::ConnectArgs { kubeconfig: Some("/k".into()), context: Some("c".into()), namespace: None };
     let target = "svc/web".parse().expect("valid");
-    let error = explain(&server, "n", &target, None, &args.absolute_flags()).await.expect_err("deleted");
+    let error = explain(&server, "n", &target, None, &args.absolute_path_flags()).await.expect_err("deleted");
     let undo = "--before 7 --kubeconfig=/k --context=c | kubectl apply -f - --kubeconfig=/k --context=c";
     assert!(error.code() == 404 && error.to_string().ends_with(undo), "{error}");
 }

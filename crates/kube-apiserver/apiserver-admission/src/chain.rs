@@ -229,7 +229,7 @@ pub fn has_dynamic_rules<'a>(
 }
 
 /// Admits a deletion with its options.
-pub fn delete<'a>(
+pub fn admit_delete<'a>(
     api: &'a dyn AdmissionContext,
     kind: &'a Kind,
     writer: &'a Writer<'a>,
@@ -260,14 +260,14 @@ pub async fn admit_subresource_post(
     writer: &Writer<'_>,
 ) -> Result<(), ApiError> {
     let target = json!({"metadata": {"namespace": info.namespace, "name": info.name}});
-    active_namespace(&attributes(api, kind, writer, Operation::Create, &info.subresource, None), &target)
+    active_namespace_revision(&attributes(api, kind, writer, Operation::Create, &info.subresource, None), &target)
         .await
         .map(drop)
 }
 
 /// Returns the revision at which the namespace of a new object was last seen to be active, or `None` if the create does
 /// not depend on a namespace.
-pub async fn active_namespace(a: &Attributes<'_>, object: &Value) -> Result<Option<u64>, ApiError> {
+pub async fn active_namespace_revision(a: &Attributes<'_>, object: &Value) -> Result<Option<u64>, ApiError> {
     if a.is_on(NamespaceLifecycle) { namespace_lifecycle::active_revision(a, object).await } else { Ok(None) }
 }
 
@@ -292,7 +292,7 @@ pub async fn admit_binding(api: &dyn AdmissionContext, binding: &mut Value) -> R
 }
 
 /// Charges a create or update to the quotas of its namespace. It runs last, so that a rejected write uses no quota.
-pub fn charge<'a>(
+pub fn charge_quota<'a>(
     api: &'a dyn AdmissionContext,
     a: Attributes<'a>,
     object: &'a Value,

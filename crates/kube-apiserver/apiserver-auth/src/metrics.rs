@@ -16,9 +16,9 @@ const LATENCY_BUCKETS: &[f64] =
 pub struct AuthMetrics {
     certificates: Histogram,
     authorized: Counters<1>,
-    pub impersonations: Attempts,
+    pub impersonations: AttemptMetrics,
     /// The authorization checks made for impersonation attempts.
-    pub impersonation_checks: Attempts,
+    pub impersonation_checks: AttemptMetrics,
 }
 
 impl AuthMetrics {
@@ -29,8 +29,8 @@ impl AuthMetrics {
         Self {
             certificates,
             authorized: family(r, "authorization_attempts", "Number of authorization decisions, by result", ["result"]),
-            impersonations: Attempts::register(r, "attempts", "Impersonation attempts, by mode and decision"),
-            impersonation_checks: Attempts::register(
+            impersonations: AttemptMetrics::register(r, "attempts", "Impersonation attempts, by mode and decision"),
+            impersonation_checks: AttemptMetrics::register(
                 r,
                 "authorization_attempts",
                 "Authorization checks for impersonation, by mode and decision",
@@ -38,11 +38,11 @@ impl AuthMetrics {
         }
     }
 
-    pub fn certificate(&self, seconds_left: i64) {
+    pub fn record_certificate_expiry(&self, seconds_left: i64) {
         self.certificates.observe(seconds_left as f64);
     }
 
-    pub fn authorized(&self, decision: &Decision) {
+    pub fn record_authorization(&self, decision: &Decision) {
         let result = match decision {
             Decision { allowed: true, .. } => "allowed",
             Decision { denied: true, .. } => "denied",
@@ -52,12 +52,12 @@ impl AuthMetrics {
     }
 }
 
-pub struct Attempts {
+pub struct AttemptMetrics {
     count: Counters<2>,
     duration: Histograms<2>,
 }
 
-impl Attempts {
+impl AttemptMetrics {
     fn register(r: &mut Registry, name: &str, help: &str) -> Self {
         let (name, names) = (format!("apiserver_impersonation_{name}"), ["mode", "decision"]);
         let duration = histograms(r, &format!("{name}_duration_seconds"), help, names, LATENCY_BUCKETS);

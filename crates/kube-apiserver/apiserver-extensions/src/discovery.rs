@@ -18,7 +18,7 @@ const AGGREGATED_V2_BETA1: &str = "application/json;g=apidiscovery.k8s.io;v=v2be
 
 /// Serves `/api` if `legacy` is set, otherwise `/apis`. Uses aggregated discovery if the client accepts it.
 pub fn discover(
-    aggregated: &aggregation::Aggregated,
+    aggregated: &aggregation::Aggregator,
     catalog: &Arc<Catalog>,
     advertised: SocketAddr,
     request: &Request,
@@ -37,9 +37,9 @@ pub fn discover(
         if let Some(&(_, version, content_type)) = shapes.iter().find(|(name, ..)| parts.contains(name)) {
             let groups = if parts.contains(&"profile=nopeer") { Scope::LocalGroups } else { Scope::AllGroups };
             let document = known.aggregated(&catalog.table, version, if legacy { Scope::Core } else { groups });
-            let mut reply = etag::document(request, document, None);
+            let mut reply = etag::serve_document(request, document, None);
             reply.content_type = HeaderValue::from_static(content_type);
-            return reply.with(header::VARY, HeaderValue::from_static("Accept"));
+            return reply.with_header(header::VARY, HeaderValue::from_static("Accept"));
         }
     }
     let reply = if legacy {
@@ -47,5 +47,5 @@ pub fn discover(
     } else {
         Reply::ok(known.groups(&catalog.table))
     };
-    reply.with(header::VARY, HeaderValue::from_static("Accept"))
+    reply.with_header(header::VARY, HeaderValue::from_static("Accept"))
 }

@@ -7,10 +7,10 @@ use bytes::Bytes;
 use http::{HeaderValue, StatusCode, header};
 
 /// A document whose URL carries its hash never changes.
-const IMMUTABLE: &str = "public, immutable, max-age=31536000";
+const CACHE_IMMUTABLE: &str = "public, immutable, max-age=31536000";
 
 /// Serves a document. Responds with 304 if the client has it, and with 301 if the URL has an outdated hash.
-pub fn document(request: &Request, document: &Document, hash: Option<&str>) -> Reply {
+pub fn serve_document(request: &Request, document: &Document, hash: Option<&str>) -> Reply {
     tagged(request, &document.hash, hash, || Payload::Bytes(document.bytes.clone()))
 }
 
@@ -19,7 +19,7 @@ pub(crate) fn tagged(request: &Request, current: &str, hash: Option<&str>, paylo
     if hash.is_some_and(|hash| hash != current) {
         let current = format!("{}?hash={current}", request.uri.path());
         let current = HeaderValue::from_bytes(current.as_bytes()).expect("a URI fits a header");
-        return Reply::text(StatusCode::MOVED_PERMANENTLY, "").with(header::LOCATION, current);
+        return Reply::text(StatusCode::MOVED_PERMANENTLY, "").with_header(header::LOCATION, current);
     }
     let etag = HeaderValue::from_str(&format!("{current:?}")).expect("a hash is a valid header value");
     let mut reply = if request.headers.get(header::IF_NONE_MATCH) == Some(&etag) {
@@ -28,7 +28,7 @@ pub(crate) fn tagged(request: &Request, current: &str, hash: Option<&str>, paylo
         Reply::new(StatusCode::OK, JSON, payload())
     };
     if hash.is_some() {
-        reply.headers.push((header::CACHE_CONTROL, HeaderValue::from_static(IMMUTABLE)));
+        reply.headers.push((header::CACHE_CONTROL, HeaderValue::from_static(CACHE_IMMUTABLE)));
     }
-    reply.with(header::ETAG, etag)
+    reply.with_header(header::ETAG, etag)
 }

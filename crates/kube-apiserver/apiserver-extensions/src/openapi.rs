@@ -4,24 +4,24 @@ use std::sync::Arc;
 
 use apiserver_model::catalog::Catalog;
 use apiserver_model::catalog::documents::Document;
-use apiserver_model::http::parts::Parts;
+use apiserver_model::http::parts::ChunkedBody;
 use apiserver_model::http::reply::{Payload, Reply};
 use apiserver_request::request::Request;
 use bytes::Bytes;
 use http::{HeaderValue, StatusCode, header};
 
 use crate::aggregation;
-use crate::etag::{document, tagged};
+use crate::etag::{serve_document, tagged};
 
 /// Serves the index of OpenAPI v3 documents, including those of aggregated APIs.
-pub fn openapi_v3(aggregated: &aggregation::Aggregated, catalog: &Catalog, request: &Request) -> Reply {
-    let (own, versions) = (&catalog.documents.packed_v3(catalog).0, aggregated.versions());
+pub fn openapi_v3(aggregated: &aggregation::Aggregator, catalog: &Catalog, request: &Request) -> Reply {
+    let (own, versions) = (&catalog.documents.packed_v3(catalog).0, aggregated.routing_table());
     if versions.remotes().next().is_none() {
-        return document(request, own, None);
+        return serve_document(request, own, None);
     }
     let mut index = serde_json::from_slice(&own.bytes).expect("the index was made here, as JSON");
-    aggregation::merge_index(&mut index, &versions);
-    document(request, &Document::json(&index), None)
+    aggregation::merge_openapi_index(&mut index, &versions);
+    serve_document(request, &Document::json(&index), None)
 }
 
 /// Serves the OpenAPI v3 document at `path`, such as `apis/apps/v1`.
@@ -31,34 +31,34 @@ pub fn openapi_v3_document(catalog: &Catalog, request: &Request, path: &str) -> 
     let payload = || if is_packed { joined(found.gzip.clone(), b"") } else { Payload::Bytes(found.json()) };
     let reply = tagged(request, &found.hash, request.query.non_empty("hash"), payload);
     if is_packed && reply.code == StatusCode::OK {
-        let reply = reply.with(header::CONTENT_ENCODING, HeaderValue::from_static("gzip"));
-        return reply.with(header::VARY, HeaderValue::from_static("Accept-Encoding"));
+        let reply = reply.with_header(header::CONTENT_ENCODING, HeaderValue::from_static("gzip"));
+        return reply.with_header(header::VARY, HeaderValue::from_static("Accept-Encoding"));
     }
     reply
 }
 
 /// Serves the OpenAPI v2 document. kubectl requests protobuf under two different media types.
-pub fn openapi_v2(aggregated: &aggregation::Aggregated, catalog: &Catalog, request: &Request) -> Reply {
+pub fn openapi_v2(aggregated: &aggregation::Aggregator, catalog: &Catalog, request: &Request) -> Reply {
     const PROTOBUF: &str = "application/com.github.proto-openapi.spec.v2.v1.0+protobuf";
     let accept = request.header("accept");
     let protobuf = accept.contains("proto-openapi.spec.v2@v1.0+protobuf")
         || accept.contains("proto-openapi.spec.v2.v1.0+protobuf");
-    let others = aggregated.versions().remotes().filter_map(|remote| remote.state().openapi_v2.clone()).collect();
+    let others = aggregated.routing_table().remotes().filter_map(|remote| remote.state().openapi_v2.clone()).collect();
     let v2 = catalog.documents.openapi_v2(others);
-    let made = v2.pieces(&catalog.table, protobuf);
+    let made = v2.encoded_fragments(&catalog.table, protobuf);
     // Like every JSON response, it ends with a line break.
     let mut reply =
         tagged(request, &made.hash, None, || joined(made.pieces.clone(), if protobuf { b"" } else { b"\n" }));
     if protobuf {
         reply.content_type = HeaderValue::from_static(PROTOBUF);
     }
-    reply.with(header::VARY, HeaderValue::from_static("Accept"))
+    reply.with_header(header::VARY, HeaderValue::from_static("Accept"))
 }
 
 fn joined(pieces: Arc<[Bytes]>, end: &'static [u8]) -> Payload {
     let length = pieces.iter().map(Bytes::len).sum::<usize>() + end.len();
     let end = (!end.is_empty()).then(|| Bytes::from_static(end));
-    Payload::Parts(Parts::sized(length, (0..pieces.len()).map(move |at| pieces[at].clone()).chain(end)))
+    Payload::Parts(ChunkedBody::sized(length, (0..pieces.len()).map(move |at| pieces[at].clone()).chain(end)))
 }
 
 #[cfg(test)]
@@ -87,7 +87,7 @@ mod tests {
     }
 
     fn served(group: &str, kind: &str) -> Vec<Arc<apiserver_model::catalog::Kind>> {
-        CrdKinds::deferred(&definition(group, kind)).expect("it can be served").served
+        CrdKinds::with_lazy_schemas(&definition(group, kind)).expect("it can be served").served
     }
 
     #[test]
@@ -107,11 +107,11 @@ mod tests {
         let others = vec![Arc::new(AggregatedSpec::of(&theirs, "m.io", "v1").expect("it is whole"))];
         let (v2, schemas) = (catalog.documents.openapi_v2(others.clone()), Schemas::builtin());
         assert!(
-            v2.pieces(&catalog.table, false).pieces.concat()
+            v2.encoded_fragments(&catalog.table, false).pieces.concat()
                 == openapi::Release("v1.36.0").v2(schemas, &whole, &others)
         );
         assert!(
-            v2.pieces(&catalog.table, true).pieces.concat()
+            v2.encoded_fragments(&catalog.table, true).pieces.concat()
                 == openapi::Release("v1.36.0").v2_protobuf(schemas, &whole, &others)
         );
         let (_, v3) = catalog.documents.packed_v3(&catalog);
@@ -130,7 +130,7 @@ mod tests {
         let [(old, old_hash), (new, new_hash)] = [tides, both].map(|kinds| {
             let catalog = builtin.with(&kinds, []);
             let v2 = catalog.documents.openapi_v2(Vec::new());
-            let made = v2.pieces(&catalog.table, true);
+            let made = v2.encoded_fragments(&catalog.table, true);
             (made.pieces.clone(), made.hash.clone())
         });
         assert_ne!(old_hash, new_hash);

@@ -31,14 +31,14 @@ tokio::task_local! {
 }
 
 /// Runs the handler of a request, and attributes its writes to the request's user.
-pub fn attributed<F: Future>(request: &Request, handler: F) -> impl Future<Output = F::Output> + use<F> {
+pub fn with_request_author<F: Future>(request: &Request, handler: F) -> impl Future<Output = F::Output> + use<F> {
     let name = &request.user.name;
     let scope = || (name[..name.floor_char_boundary(MAX_NAME_BYTES)].into(), request.info.resource.clone());
     REQUEST.scope((!request.method.is_safe()).then(scope), handler)
 }
 
 /// Returns the user of the current task's write. Side effects, such as a Service's IPAddress, are the server's own.
-pub fn current(kind: &Kind) -> Arc<str> {
+pub fn current_user(kind: &Kind) -> Arc<str> {
     let user = REQUEST.try_with(|scope| {
         scope.as_ref().filter(|(_, resource)| kind.row.plural == resource.as_str()).map(|(user, _)| user.clone())
     });

@@ -42,33 +42,33 @@ impl Change {
         Stream { resource: &self.kind.storage_path, namespace: self.event.entry.namespace(), is_noisy: self.is_noisy }
     }
 
-    fn memory(&self) -> usize {
-        self.event.weight() + CHANGE_OVERHEAD
+    fn memory_bytes(&self) -> usize {
+        self.event.retained_bytes() + CHANGE_OVERHEAD
     }
 }
 
 pub struct Buffer {
     changes: Vec<Change>,
     memory: FairShare,
-    activity: Activity,
+    activity: NoisyObjectTracker,
 }
 
 impl Buffer {
     pub fn new(retention: Duration, now: Instant) -> Self {
-        let activity = Activity { bytes: AHashMap::new(), since: now, period: retention };
+        let activity = NoisyObjectTracker { bytes: AHashMap::new(), since: now, period: retention };
         Self { changes: Vec::new(), memory: FairShare::new(MAX_BYTES), activity }
     }
 
     /// Adds a change. Returns false if its stream has used up its share of the buffer.
     pub fn push(&mut self, kind: &Arc<Kind>, event: &Arc<Event>, time: i64, now: Instant) -> bool {
-        let is_noisy = self.activity.count(&kind.storage_path, &event.entry.key, event.entry.body.len(), now);
+        let is_noisy = self.activity.record_change(&kind.storage_path, &event.entry.key, event.entry.body.len(), now);
         let stores_object = event.previous.is_some();
         let change =
             Change { kind: kind.clone(), event: event.clone(), time, queued: now, user: None, stores_object, is_noisy };
         if !self.memory.admits(change.stream()) {
             return false;
         }
-        self.memory.charge(change.stream(), change.memory());
+        self.memory.charge(change.stream(), change.memory_bytes());
         self.changes.push(change);
         true
     }
@@ -85,7 +85,7 @@ impl Buffer {
     /// Adds the users to the changes up to the revision `through`, and removes those that leave nothing to store.
     ///
     /// A change is dropped if only a system component's name is left to store, or all servers would keep writing.
-    pub fn attribute(&mut self, authors: &RecentAuthors, cursor: Cursor, through: u64) {
+    pub fn attach_authors(&mut self, authors: &RecentAuthors, cursor: Cursor, through: u64) {
         self.retain(|change| {
             let revision = change.event.revision;
             change.user = change.user.take().or_else(|| authors.get(revision));
@@ -108,19 +108,19 @@ impl Buffer {
     fn retain(&mut self, keeps: impl FnMut(&mut Change) -> bool) {
         self.changes.retain_mut(keeps);
         self.memory = FairShare::new(MAX_BYTES);
-        self.changes.iter().for_each(|change| self.memory.charge(change.stream(), change.memory()));
+        self.changes.iter().for_each(|change| self.memory.charge(change.stream(), change.memory_bytes()));
     }
 }
 
 /// Finds the objects that change most, in bounded memory.
-struct Activity {
+struct NoisyObjectTracker {
     /// Bytes written since `since`, by the hash of the object's key.
     bytes: AHashMap<u64, usize>,
     since: Instant,
     period: Duration,
 }
 
-impl Activity {
+impl NoisyObjectTracker {
     /// Starts a new period if the last one is over.
     fn expire(&mut self, now: Instant) {
         if now.duration_since(self.since) >= self.period {
@@ -129,7 +129,7 @@ impl Activity {
     }
 
     /// Counts a change and returns whether the object was noisy before it.
-    fn count(&mut self, resource: &str, key: &str, size: usize, now: Instant) -> bool {
+    fn record_change(&mut self, resource: &str, key: &str, size: usize, now: Instant) -> bool {
         self.expire(now);
         if self.bytes.len() >= MAX_COUNTED_OBJECTS {
             let mut counts = Vec::from_iter(self.bytes.values().copied());
@@ -153,11 +153,11 @@ mod tests {
         let (period, now) = (Duration::from_secs(60), Instant::now());
         let mut activity = Buffer::new(period, now).activity;
         for round in 0..110 {
-            assert_eq!(activity.count("pods", "noisy", 1, now), round >= NOISY_CHANGES);
-            assert!((0..100).all(|n| !activity.count("pods", &format!("{round}-{n}"), 1, now)));
+            assert_eq!(activity.record_change("pods", "noisy", 1, now), round >= NOISY_CHANGES);
+            assert!((0..100).all(|n| !activity.record_change("pods", &format!("{round}-{n}"), 1, now)));
             assert!(activity.bytes.len() <= MAX_COUNTED_OBJECTS);
         }
-        assert!(!activity.count("pods", "noisy", 1, now + period));
+        assert!(!activity.record_change("pods", "noisy", 1, now + period));
     }
 
     #[test]
@@ -165,7 +165,7 @@ mod tests {
         let (period, now) = (Duration::from_secs(60), Instant::now());
         let mut buffer = Buffer::new(period, now);
         buffer.changes.reserve(100);
-        buffer.activity.count("pods", "a", 1, now);
+        buffer.activity.record_change("pods", "a", 1, now);
         buffer.shrink(now + period / 2);
         assert_eq!((buffer.changes.capacity(), buffer.activity.bytes.len()), (0, 1));
         buffer.shrink(now + period);

@@ -22,7 +22,7 @@ static CONTROLLER: LazyLock<Finder<'static>> = LazyLock::new(|| Finder::new(r#""
 
 /// Returns whether an encoded object has an owner reference to a controller.
 pub fn has_controller(body: &[u8]) -> bool {
-    CONTROLLER.find(body).is_some_and(|offset| object::metadata(body).contains(&offset))
+    CONTROLLER.find(body).is_some_and(|offset| object::metadata_range(body).contains(&offset))
 }
 
 /// Returns whether objects of this kind have a history.
@@ -32,10 +32,10 @@ pub fn is_tracked(kind: &Kind) -> bool {
 
 /// Returns whether `status` is left out. Without a status subresource it is an ordinary field.
 pub fn omits_status(kind: &Kind) -> bool {
-    kind.row.has(Sub::Status)
+    kind.row.has_subresource(Sub::Status)
 }
 
-pub fn strip(object: &mut Value, omits_status: bool) {
+pub fn strip_untracked(object: &mut Value, omits_status: bool) {
     if omits_status && let Some(members) = object.as_object_mut() {
         members.remove("status");
     }
@@ -55,7 +55,7 @@ pub fn strip(object: &mut Value, omits_status: bool) {
 pub fn has_changed(before: &[u8], after: &[u8], omits_status: bool) -> bool {
     let decode = |body| {
         let mut object = serde_json::from_slice(body).ok()?;
-        strip(&mut object, omits_status);
+        strip_untracked(&mut object, omits_status);
         Some(object)
     };
     compare_encoded(before, after, omits_status).unwrap_or_else(|| decode(before) != decode(after))
@@ -63,7 +63,8 @@ pub fn has_changed(before: &[u8], after: &[u8], omits_status: bool) -> bool {
 
 /// Returns `None` if either object has an unusual layout.
 fn compare_encoded(before: &[u8], after: &[u8], omits_status: bool) -> Option<bool> {
-    let ((old_head, old_tail), (new_head, new_tail)) = (split(before)?, split(after)?);
+    let ((old_head, old_tail), (new_head, new_tail)) =
+        (split_at_managed_fields(before)?, split_at_managed_fields(after)?);
     if old_head != new_head {
         return Some(true);
     }
@@ -74,7 +75,7 @@ fn compare_encoded(before: &[u8], after: &[u8], omits_status: bool) -> Option<bo
 }
 
 /// Returns the bytes between resourceVersion and managedFields, and those after managedFields.
-fn split(body: &[u8]) -> Option<(&[u8], &[u8])> {
+fn split_at_managed_fields(body: &[u8]) -> Option<(&[u8], &[u8])> {
     // A cached object starts with kind, apiVersion and resourceVersion. The other members are sorted.
     let body = &body[memchr::memchr_iter(b',', body).nth(2)?..];
     let (head, rest) = body.split_at(MANAGED_FIELDS.find(body)?);
@@ -135,8 +136,8 @@ mod tests {
             let (mut after, omits_status) = (before.clone(), rng.random());
             change(&mut after, rng);
             let [old, new] = [(&before, 9), (&after, 10)].map(|(o, at)| object::with_revision(&object::encode(o), at));
-            strip(&mut before, omits_status);
-            strip(&mut after, omits_status);
+            strip_untracked(&mut before, omits_status);
+            strip_untracked(&mut after, omits_status);
             assert_eq!(has_changed(&old, &new, omits_status), before != after, "{old:?}\n{new:?}");
             fast += usize::from(compare_encoded(&old, &new, omits_status).is_some());
         }

@@ -12,7 +12,7 @@ const FROM_START: u8 = 1;
 const FROM_END: u8 = 2;
 
 /// Returns the block that `tag` refers to, at `offset` in an object of `length` bytes.
-fn referenced(previous: &[u8], tag: u8, offset: usize, length: usize) -> Option<&[u8]> {
+fn referenced_block(previous: &[u8], tag: u8, offset: usize, length: usize) -> Option<&[u8]> {
     let start = match tag {
         FROM_START => offset,
         FROM_END => (previous.len() + offset).checked_sub(length)?,
@@ -24,7 +24,7 @@ fn referenced(previous: &[u8], tag: u8, offset: usize, length: usize) -> Option<
 pub fn encode(out: &mut Vec<u8>, previous: &[u8], body: &[u8]) {
     out.put_u64(body.len() as u64);
     for (number, block) in body.chunks(BLOCK_BYTES).enumerate() {
-        let matches = |tag| referenced(previous, tag, number * BLOCK_BYTES, body.len()) == Some(block);
+        let matches = |tag| referenced_block(previous, tag, number * BLOCK_BYTES, body.len()) == Some(block);
         if matches(FROM_END) {
             out.push(FROM_END);
         } else if matches(FROM_START) {
@@ -43,7 +43,7 @@ pub fn decode(input: &mut &[u8], previous: &[u8], limit: usize) -> Option<Vec<u8
     while body.len() < length {
         let block = match input.try_get_u8().ok()? {
             LITERAL => input.split_off(..BLOCK_BYTES.min(length - body.len()))?,
-            tag => referenced(previous, tag, body.len(), length)?,
+            tag => referenced_block(previous, tag, body.len(), length)?,
         };
         body.extend_from_slice(block);
     }

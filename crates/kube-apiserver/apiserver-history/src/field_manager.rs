@@ -12,7 +12,7 @@ fn entries(object: &Value) -> impl Iterator<Item = &Value> {
 }
 
 /// Returns the newest entry that is not from a status write.
-pub fn latest(object: &Value) -> Option<&Value> {
+pub fn latest_entry(object: &Value) -> Option<&Value> {
     entries(object).filter(|entry| entry["subresource"] != "status").max_by_key(|entry| entry["time"].as_str())
 }
 
@@ -20,7 +20,7 @@ pub fn latest(object: &Value) -> Option<&Value> {
 ///
 /// Such entries are sorted by name, so their order does not show which write was last.
 pub fn last_writer(object: &Value) -> Option<&str> {
-    let last = latest(object)?;
+    let last = latest_entry(object)?;
     let is_tied = |entry: &Value| {
         entry["subresource"] != "status" && entry["time"] == last["time"] && entry["manager"] != last["manager"]
     };
@@ -45,11 +45,13 @@ fn owns_change(fields: &Value, before: &Value, after: &Value) -> bool {
         // A manager that owns a map does not necessarily own the map's entries.
         return before.is_null() || !after.is_object();
     }
-    fields.iter().any(|(path, children)| owns_change(children, select(before, path), select(after, path)))
+    fields.iter().any(|(path, children)| {
+        owns_change(children, select_path_element(before, path), select_path_element(after, path))
+    })
 }
 
 /// Returns the member or list item that a FieldsV1 path element names, or null.
-fn select<'a>(value: &'a Value, element: &str) -> &'a Value {
+fn select_path_element<'a>(value: &'a Value, element: &str) -> &'a Value {
     let Some((prefix, text)) = element.split_once(':') else { return &Value::Null };
     if prefix == "f" {
         return &value[text];

@@ -8,7 +8,7 @@ const DEFAULT_MAX_MIB: u16 = 32;
 #[derive(Clone, Copy, Debug, clap::Args)]
 pub struct HistoryFlags {
     /// How long earlier versions of objects are kept for `coxswain history`, from 1s to 720h; 0 disables the history
-    #[arg(long = "history-retention", value_name = "DURATION", default_value = "1h", value_parser = retention)]
+    #[arg(long = "history-retention", value_name = "DURATION", default_value = "1h", value_parser = parse_retention)]
     pub(crate) retention: Duration,
     /// Maximum compressed size of the object history in etcd, from 1 to 1024 MiB
     #[arg(long, value_name = "MIB", default_value_t = DEFAULT_MAX_MIB)]
@@ -27,7 +27,7 @@ impl HistoryFlags {
     }
 }
 
-fn retention(text: &str) -> Result<Duration, String> {
+fn parse_retention(text: &str) -> Result<Duration, String> {
     let retention = gosyntax::duration::parse(text).map_err(|error| error.to_string())?;
     if retention.is_zero() || (Duration::from_secs(1)..=Duration::from_hours(720)).contains(&retention) {
         return Ok(retention);
@@ -41,7 +41,7 @@ mod tests {
 
     #[test]
     fn retention_is_bounded() {
-        assert!(["0", "1s", "720h"].into_iter().all(|text| retention(text).is_ok()));
-        assert!(["", "5", "-1h", "1ms", "721h"].into_iter().all(|text| retention(text).is_err()));
+        assert!(["0", "1s", "720h"].into_iter().all(|text| parse_retention(text).is_ok()));
+        assert!(["", "5", "-1h", "1ms", "721h"].into_iter().all(|text| parse_retention(text).is_err()));
     }
 }

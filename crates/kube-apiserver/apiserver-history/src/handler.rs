@@ -53,7 +53,9 @@ pub fn handle<'a>(
     Box::pin(async move {
         let (info, catalog) = (&request.info, listers.catalog());
         if changes::is_timeline(info) && info.verb == "get" {
-            return changes::read(enabled(recorder)?, listers, authorizer, request).await.map(unaudited);
+            return changes::read_timeline(require_recorder(recorder)?, listers, authorizer, request)
+                .await
+                .map(unaudited_reply);
         }
         let Some(kind) = catalog.find(&info.group, &info.version, &info.resource).filter(|kind| has_route(kind, info))
         else {
@@ -67,22 +69,22 @@ pub fn handle<'a>(
         decision
             .enforce(&request.user, &attributes)
             .inspect_err(|_| request.audit(|event| event.record_decision(&decision)))?;
-        let recorder = enabled(recorder)?;
+        let recorder = require_recorder(recorder)?;
         if !content::is_tracked(kind) {
             return Err(ApiError::bad_request(format!("no history is kept for {}", kind.row.group_resource())));
         }
         let first = first_visible_revision(recorder, authorizer, request).await?;
-        read(recorder, listers, kind, info, first).await.map(unaudited)
+        read_history(recorder, listers, kind, info, first).await.map(unaudited_reply)
     })
 }
 
-fn enabled(recorder: Option<&Recorder>) -> Result<&Recorder, ApiError> {
+fn require_recorder(recorder: Option<&Recorder>) -> Result<&Recorder, ApiError> {
     recorder
         .ok_or_else(|| ApiError::bad_request("object history is disabled by the API server's --history-retention=0"))
 }
 
 /// The audit log omits streamed bodies. A policy that hides a resource's bodies does not match its subresources.
-fn unaudited(body: Vec<u8>) -> Reply {
+fn unaudited_reply(body: Vec<u8>) -> Reply {
     Reply::stream(JSON, futures::stream::iter([Ok(body.into())]))
 }
 
@@ -125,7 +127,7 @@ async fn first_visible_revision(
 }
 
 /// Returns the encoded ObjectHistory.
-async fn read(
+async fn read_history(
     recorder: &Recorder,
     listers: &dyn Listers,
     kind: &Kind,
@@ -134,10 +136,10 @@ async fn read(
 ) -> Result<Vec<u8>, ApiError> {
     let _permit = recorder.reads.acquire().await.map_err(ApiError::internal)?;
     let (resource, key) = (&kind.storage_path, kind.key(&info.namespace, &info.name));
-    listers.caches().fresh().await?;
+    listers.caches().wait_until_fresh().await?;
     let current = listers.cache(kind).and_then(|cache| cache.get(&key));
     if let Some(current) = &current {
-        listers.caches().reach(current.revision).await?;
+        listers.caches().wait_for_committed(current.revision).await?;
     }
     // Only stored changes are served, so that all API servers give the same response.
     let is_flushed = recorder
@@ -150,7 +152,7 @@ async fn read(
         revisions: first_revision..=current.as_ref().map_or(u64::MAX, |current| current.revision),
         cutoff: recorder.flags.cutoff(Timestamp::now().as_second()),
     };
-    let (records, mut warnings) = reader::read(&recorder.store, &query).await?;
+    let (records, mut warnings) = reader::read_records(&recorder.store, &query).await?;
     if !is_flushed {
         warnings.insert("the latest changes could not be stored; see the API server log");
     }
@@ -165,7 +167,9 @@ async fn read(
     let mut body = envelope.to_string().into_bytes();
     body.pop();
     body.extend_from_slice(br#","versions":["#);
-    blocking::run_blocking(|| timeline::write(&mut body, kind, &records, current.map(|current| current.value())));
+    blocking::run_blocking(|| {
+        timeline::write_versions(&mut body, kind, &records, current.map(|current| current.value()))
+    });
     body.extend_from_slice(b"]}\n");
     Ok(body)
 }

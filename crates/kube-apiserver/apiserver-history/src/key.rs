@@ -29,7 +29,7 @@ pub struct SegmentId {
 }
 
 /// Returns the Bloom filter bits of a name. This is part of the storage format.
-pub fn name_bits(name: &str) -> u128 {
+pub fn name_bloom_bits(name: &str) -> u128 {
     let hash = crc32fast::hash(name.as_bytes());
     (1 << (hash % 128)) | (1 << ((hash >> 16) % 128))
 }
@@ -65,7 +65,7 @@ mod tests {
     #[test]
     fn the_format_is_stable() {
         let stream = Stream { resource: "example.com/things", namespace: "", is_noisy: true };
-        let id = SegmentId { batch: 7, position: 2, time: 100, size: 900, names: name_bits("a") };
+        let id = SegmentId { batch: 7, position: 2, time: 100, size: 900, names: name_bloom_bits("a") };
         let key = "example.com/things//1_00000000000000000007_000002_100_900_80080000000000000";
         assert_eq!(format(stream, &id), key);
         assert_eq!(parse(key), Some((stream, id)));

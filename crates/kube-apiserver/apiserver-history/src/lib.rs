@@ -22,4 +22,4 @@ mod segment;
 mod timeline;
 mod writer;
 
-pub use author::attributed;
+pub use author::with_request_author;

@@ -23,11 +23,11 @@ impl Metrics {
         })
     }
 
-    pub fn changes(&self, result: &'static str, count: usize) {
+    pub fn count_changes(&self, result: &'static str, count: usize) {
         self.changes.of([result.into()]).inc_by(count as u64);
     }
 
-    pub fn stored(&self, bytes: usize, evicted: usize) {
+    pub fn record_storage(&self, bytes: usize, evicted: usize) {
         self.size.set(i64::try_from(bytes).unwrap_or(i64::MAX));
         self.evicted.inc_by(evicted as u64);
     }

@@ -23,11 +23,11 @@ pub struct Query<'a> {
 }
 
 /// Returns the newest matching records in order, and warnings about those that are left out.
-pub async fn read<'a>(
+pub async fn read_records<'a>(
     store: &HistoryStore,
     query: &Query<'a>,
 ) -> Result<(Vec<Record<'a>>, BTreeSet<&'static str>), Error> {
-    let (bits, mut candidates) = (key::name_bits(query.name), BTreeSet::new());
+    let (bits, mut candidates) = (key::name_bloom_bits(query.name), BTreeSet::new());
     let mut visit = |key: &str| {
         if let Some((stream, id)) = key::parse(key)
             && (stream.resource, stream.namespace) == (query.resource, query.namespace)

@@ -75,7 +75,7 @@ impl Recorder {
     /// Remembers the user of a write that the current task has committed. See [`crate::with_request_author`].
     pub fn record_commit(&self, kind: &Kind, revision: u64) {
         if content::is_tracked(kind) {
-            let user = author::current(kind);
+            let user = author::current_user(kind);
             self.authors.lock().insert(revision, user, Instant::now());
         }
     }
@@ -91,7 +91,7 @@ impl Recorder {
         }
         let mut buffer = self.buffer.lock();
         if !buffer.push(kind, event, Timestamp::now().as_second(), Instant::now()) {
-            self.metrics.changes("buffer_full", 1);
+            self.metrics.count_changes("buffer_full", 1);
         } else if buffer.changes().len() == 1 || buffer.has_full_batch() {
             self.wake.notify_one();
         }
@@ -110,7 +110,7 @@ impl Recorder {
                             self.writer.lock().await.forget_expired(Timestamp::now().as_second());
                         }
                     }
-                    Some(Duration::ZERO) => match self.write(&*listers, false).await {
+                    Some(Duration::ZERO) => match self.write_batch(&*listers, false).await {
                         Ok(next) => delay = next,
                         Err(error) => {
                             log_failure(&error);
@@ -146,7 +146,7 @@ impl Recorder {
         let is_pending = || self.buffer.lock().changes().first().is_some_and(|first| first.event.revision <= newest);
         let flushed = tokio::time::timeout(FLUSH_TIMEOUT, async {
             while is_pending() {
-                self.write(listers, true).await?;
+                self.write_batch(listers, true).await?;
             }
             Ok(())
         });
@@ -155,13 +155,13 @@ impl Recorder {
 
     /// Discards what other servers have written, and tries once to write the rest if it is due or `is_urgent`. Returns
     /// the delay for the next batch. Changes stay buffered until they are committed, so this can be cancelled.
-    async fn write(&self, listers: &dyn Listers, is_urgent: bool) -> Result<Duration, Error> {
+    async fn write_batch(&self, listers: &dyn Listers, is_urgent: bool) -> Result<Duration, Error> {
         let mut writer = self.writer.lock().await;
         // A watch event can arrive before its write has reported its user. Reading the cursor leaves time for that.
         let through = listers.caches().revision();
         let (cursor, cursor_revision) = self.store.cursor().await?;
         let cursor = Cursor::parse(&cursor, cursor_revision);
-        self.buffer.lock().attribute(&self.authors.lock(), cursor, through);
+        self.buffer.lock().attach_authors(&self.authors.lock(), cursor, through);
         let delay = if cursor_revision == writer.last_commit() { BATCH_DELAY } else { STANDBY_DELAY };
         if !is_urgent && self.time_until_due(delay) != Some(Duration::ZERO) {
             return Ok(delay);
@@ -176,7 +176,7 @@ impl Recorder {
             Ok(true) => {}
             Ok(false) => return Ok(STANDBY_DELAY),
             Err(error) if oldest.elapsed() < RETRY_LIMIT => return Err(error),
-            Err(_) => self.metrics.changes("error", batch.changes.len()),
+            Err(_) => self.metrics.count_changes("error", batch.changes.len()),
         }
         self.buffer.lock().remove(|revision| revision <= through);
         result.map(|_| BATCH_DELAY)

@@ -7,7 +7,7 @@ use apiserver_model::catalog::Kind;
 use serde_json::Value;
 
 const REDACTED: &str = "<redacted>";
-const MAPS: [&str; 4] = ["/data", "/stringData", "/metadata/annotations", "/metadata/labels"];
+const SENSITIVE_MAPS: [&str; 4] = ["/data", "/stringData", "/metadata/annotations", "/metadata/labels"];
 
 pub fn applies_to(kind: &Kind) -> bool {
     kind.is("", "secrets")
@@ -15,7 +15,7 @@ pub fn applies_to(kind: &Kind) -> bool {
 
 /// Calls `visit` with each sensitive value of `secret` and the corresponding value of `other`.
 fn for_each_value(secret: &mut Value, other: &Value, visit: impl Fn(&mut Value, Option<&Value>)) {
-    for map in MAPS {
+    for map in SENSITIVE_MAPS {
         let others = other.pointer(map);
         for (key, value) in secret.pointer_mut(map).and_then(Value::as_object_mut).into_iter().flatten() {
             visit(value, others.and_then(|others| others.get(key)));

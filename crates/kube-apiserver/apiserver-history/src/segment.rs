@@ -42,7 +42,7 @@ pub struct Record<'a> {
 }
 
 /// Splits records into segments. The two records of an update stay together unless they are large.
-pub fn split<'a>(records: &'a [Record<'a>]) -> Vec<&'a [Record<'a>]> {
+pub fn split_into_segments<'a>(records: &'a [Record<'a>]) -> Vec<&'a [Record<'a>]> {
     let mut bytes = 0;
     let continues = |last: &Record<'_>, next: &Record<'_>| {
         let size = next.body.len();
@@ -89,7 +89,7 @@ impl Encoder {
 /// Returns the states of one object, or `None` if the segment is corrupt or has an unknown format.
 pub fn decode<'a>(segment: &[u8], name: &'a str) -> Option<Vec<Record<'a>>> {
     let plain = inflate(segment)?;
-    let states = records(&plain, |found| found == name)?.into_iter().filter(|record| record.role != Role::Author);
+    let states = parse_records(&plain, |found| found == name)?.into_iter().filter(|record| record.role != Role::Author);
     Some(states.map(|Record { revision, time, role, body, .. }| Record { name, revision, time, role, body }).collect())
 }
 
@@ -101,14 +101,14 @@ pub fn inflate(segment: &[u8]) -> Option<Vec<u8>> {
 }
 
 /// Returns the records whose object name matches, or `None` if the segment is corrupt.
-pub fn records(plain: &[u8], matches: impl Fn(&str) -> bool) -> Option<Vec<Record<'_>>> {
+pub fn parse_records(plain: &[u8], matches: impl Fn(&str) -> bool) -> Option<Vec<Record<'_>>> {
     let (mut rest, mut records) = (plain, Vec::new());
     let (mut body, mut limit) = (Vec::new(), MAX_DECODED_BYTES);
     while !rest.is_empty() {
         let (revision, time) = (rest.try_get_u64().ok()?, rest.try_get_i64().ok()?);
         let roles = [Role::BeforeUpdate, Role::AfterUpdate, Role::BeforeDeletion];
         let role = *roles.get(usize::from(rest.try_get_u8().ok()?))?;
-        let name = str::from_utf8(field(&mut rest)?).ok()?;
+        let name = str::from_utf8(read_length_prefixed(&mut rest)?).ok()?;
         let (name, role) = name.strip_prefix(AUTHOR_PREFIX).map_or((name, role), |name| (name, Role::Author));
         body = delta::decode(&mut rest, &body, limit)?;
         limit -= body.len();
@@ -119,7 +119,7 @@ pub fn records(plain: &[u8], matches: impl Fn(&str) -> bool) -> Option<Vec<Recor
     (!plain.is_empty()).then_some(records)
 }
 
-fn field<'a>(rest: &mut &'a [u8]) -> Option<&'a [u8]> {
+fn read_length_prefixed<'a>(rest: &mut &'a [u8]) -> Option<&'a [u8]> {
     let length = usize::try_from(rest.try_get_u64().ok()?).ok()?;
     rest.split_off(..length)
 }
@@ -158,13 +158,13 @@ mod tests {
         for (role, plain) in [(Role::BeforeDeletion, layout(2, "a")), (Role::Author, layout(0, "/a"))] {
             let expected = vec![Record { name: "a", revision: 7, time: 9, role, body: "x".into() }];
             assert_eq!(inflate(&Encoder::new().encode(&expected)).as_ref(), Some(&plain));
-            assert_eq!(records(&plain, |_| true), Some(expected));
+            assert_eq!(parse_records(&plain, |_| true), Some(expected));
         }
     }
 
     #[test]
     fn only_large_updates_span_segments() {
         let records = [1, 200 << 10, 1 << 20, 1].map(|size| update("a", size)).concat();
-        assert_eq!(Vec::from_iter(split(&records).iter().map(|segment| segment.len())), [4, 1, 1, 2]);
+        assert_eq!(Vec::from_iter(split_into_segments(&records).iter().map(|segment| segment.len())), [4, 1, 1, 2]);
     }
 }

@@ -11,7 +11,7 @@ use crate::{content, field_manager, redaction};
 /// Appends the versions to `out` as comma-separated JSON objects. `records` must be sorted by revision and role.
 ///
 /// Each version is encoded at once, because decoded objects take many times their encoded size.
-pub fn write(out: &mut Vec<u8>, kind: &Kind, records: &[Record<'_>], current: Option<Value>) {
+pub fn write_versions(out: &mut Vec<u8>, kind: &Kind, records: &[Record<'_>], current: Option<Value>) {
     let mut timeline = Timeline { out, kind, last: None };
     for change in records.chunk_by(|a, b| a.revision == b.revision) {
         let state = |role| {
@@ -60,7 +60,7 @@ impl Timeline<'_> {
         if self.previous(meta::uid(&object)).is_some() {
             return self.add("Unrecorded", object, Value::Null, Value::Null);
         }
-        let entry = field_manager::latest(&object).unwrap_or(&Value::Null);
+        let entry = field_manager::latest_entry(&object).unwrap_or(&Value::Null);
         let time = entry.get("time").unwrap_or(&object["metadata"]["creationTimestamp"]).clone();
         let manager = field_manager::last_writer(&object).into();
         self.add("Earliest", object, time, manager);
@@ -70,7 +70,7 @@ impl Timeline<'_> {
     fn add(&mut self, operation: &str, object: Value, time: Value, manager: Value) {
         let (uid, revision) = (meta::uid(&object).to_owned(), meta::resource_version(&object).to_owned());
         let mut object = self.kind.served(object);
-        content::strip(&mut object, content::omits_status(self.kind.storage_kind()));
+        content::strip_untracked(&mut object, content::omits_status(self.kind.storage_kind()));
         if let Some(previous) = self.previous(&uid) {
             if redaction::applies_to(self.kind) {
                 redaction::inherit_placeholders(&mut object, previous);
@@ -106,7 +106,12 @@ mod tests {
         let records = [(1, after, 1), (2, before, 1), (2, after, 2), (2, after, 2), (4, before, 3), (4, after, 4)];
         let (catalog, mut out) = (Catalog::builtin(), b"[".to_vec());
         let current = json!({"metadata": {"uid": "recreated"}, "data": 4});
-        write(&mut out, catalog.find("", "v1", "configmaps").expect("built in"), &records.map(record), Some(current));
+        write_versions(
+            &mut out,
+            catalog.find("", "v1", "configmaps").expect("built in"),
+            &records.map(record),
+            Some(current),
+        );
         out.push(b']');
         let versions: Vec<Value> = serde_json::from_slice(&out).expect("JSON");
         let found: Value = versions.iter().map(|v| json!([v["operation"], v["object"]["data"]])).collect();

@@ -82,10 +82,10 @@ impl Writer {
         batch: &Batch,
         now: i64,
     ) -> Result<bool, Error> {
-        self.rate.decay(decay(std::mem::replace(&mut self.rate_time, now), now));
+        self.rate.decay(rate_decay_factor(std::mem::replace(&mut self.rate_time, now), now));
         let mut index = match self.index.take() {
             Some(index) if batch.cursor_revision == self.last_commit => index,
-            _ => self.load(store, now).await?,
+            _ => self.load_index(store, now).await?,
         };
         self.next_uncounted = batch.cursor_revision + 1;
         let mut obsolete = BTreeSet::from_iter(index.expire(self.flags.cutoff(now)));
@@ -96,27 +96,27 @@ impl Writer {
         segments.retain(|(key, _)| !obsolete.remove(key));
 
         let puts = segments.into_iter().map(|(key, value)| SegmentWrite::Put(key, value));
-        let transactions = transactions(obsolete.into_iter().map(SegmentWrite::Delete).chain(puts));
+        let transactions = group_into_transactions(obsolete.into_iter().map(SegmentWrite::Delete).chain(puts));
         let (mut expected, count) = (batch.cursor_revision, transactions.len());
         for (number, writes) in (1..).zip(transactions) {
             let cursor = if number == count { batch.cursor.merge(batch.observed) } else { batch.cursor };
             let Some(revision) = store.commit(expected, &cursor.to_string(), writes).await? else { return Ok(false) };
             (expected, self.last_commit) = (revision, revision);
         }
-        results.into_iter().for_each(|(result, changes)| metrics.changes(result, changes));
-        metrics.stored(index.bytes(), evictions);
+        results.into_iter().for_each(|(result, changes)| metrics.count_changes(result, changes));
+        metrics.record_storage(index.bytes(), evictions);
         self.index = Some(index);
         Ok(true)
     }
 
     /// Lists the stored segments, and counts those of other servers against the write rate.
-    async fn load(&mut self, store: &HistoryStore, now: i64) -> Result<Index, Error> {
+    async fn load_index(&mut self, store: &HistoryStore, now: i64) -> Result<Index, Error> {
         let (mut index, counted) = (Index::default(), self.next_uncounted);
         let mut visit = |key: &str| {
             let Some((stream, id)) = key::parse(key) else { return };
             index.insert(stream, id);
             if id.batch >= counted {
-                self.rate.charge(stream, (id.size as f64 * decay(id.time, now)) as usize);
+                self.rate.charge(stream, (id.size as f64 * rate_decay_factor(id.time, now)) as usize);
             }
         };
         store.keys("", &mut visit).await?;
@@ -140,7 +140,7 @@ impl Writer {
             let (stream, mut records) =
                 (changes[0].0, Vec::from_iter(changes.iter().flat_map(|(_, change)| records(change))));
             records.extend(changes.iter().filter_map(|(_, change)| author_record(change)));
-            for records in segment::split(&records) {
+            for records in segment::split_into_segments(&records) {
                 let count = records
                     .iter()
                     .filter(|record| matches!(record.role, Role::AfterUpdate | Role::BeforeDeletion))
@@ -183,7 +183,7 @@ impl Writer {
 }
 
 /// Returns the share of the bytes written at `then` that still counts against the write rate.
-fn decay(then: i64, now: i64) -> f64 {
+fn rate_decay_factor(then: i64, now: i64) -> f64 {
     (then.saturating_sub(now).min(0) as f64 / RATE_WINDOW_SECONDS).exp()
 }
 
@@ -198,7 +198,7 @@ fn records(change: &Change) -> Vec<Record<'_>> {
     };
     let updated = (event.event_type != EventType::Deleted).then_some(&*event.entry);
     let (before, after) = if redaction::applies_to(kind) {
-        redacted(previous, updated)
+        redacted_bodies(previous, updated)
     } else {
         (previous.body.clone(), updated.map(|entry| entry.body.clone()))
     };
@@ -220,22 +220,22 @@ fn name_filter(records: &[Record<'_>]) -> u128 {
     records
         .iter()
         .filter(|record| record.role != Role::Author)
-        .fold(0, |bits, record| bits | key::name_bits(record.name))
+        .fold(0, |bits, record| bits | key::name_bloom_bits(record.name))
 }
 
-fn redacted(previous: &Entry, updated: Option<&Entry>) -> (Bytes, Option<Bytes>) {
+fn redacted_bodies(previous: &Entry, updated: Option<&Entry>) -> (Bytes, Option<Bytes>) {
     let mut before = previous.value();
     let after = updated.map(|entry| {
         let mut after = entry.value();
         redaction::redact_update(&mut after, &before, entry.revision);
-        object::served(&after)
+        object::encode_served(&after)
     });
     redaction::redact(&mut before);
-    (object::served(&before), after)
+    (object::encode_served(&before), after)
 }
 
 /// Groups writes into at least one transaction.
-fn transactions(writes: impl Iterator<Item = SegmentWrite>) -> Vec<Vec<SegmentWrite>> {
+fn group_into_transactions(writes: impl Iterator<Item = SegmentWrite>) -> Vec<Vec<SegmentWrite>> {
     let (mut all, mut current, mut bytes) = (Vec::new(), Vec::new(), 0);
     for write in writes {
         let size = if let SegmentWrite::Put(_, value) = &write { value.len() } else { 0 };
@@ -257,7 +257,7 @@ mod tests {
     #[test]
     fn transactions_fit_the_limits_of_etcd() {
         let sizes = [1 << 20].into_iter().chain([1; 70]).chain([400 << 10; 2]);
-        let all = transactions(sizes.map(|size| SegmentWrite::Put(String::new(), vec![0; size])));
+        let all = group_into_transactions(sizes.map(|size| SegmentWrite::Put(String::new(), vec![0; size])));
         assert_eq!(Vec::from_iter(all.iter().map(Vec::len)), [1, 64, 7, 1]);
     }
 }

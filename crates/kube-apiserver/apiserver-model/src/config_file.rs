@@ -9,7 +9,7 @@ use anyhow::Context as _;
 use arc_swap::ArcSwap;
 use daemon::watch_file::Watch;
 
-use crate::metrics::{Reloads, sha256};
+use crate::metrics::{ReloadMetrics, sha256};
 
 /// The versions of `apiserver.config.k8s.io`, which are equivalent.
 pub const VERSIONS: &[&str] =
@@ -19,7 +19,7 @@ const RETRY_INTERVAL: Duration = Duration::from_secs(5);
 
 pub trait Configuration: Send + Sync + 'static {
     /// The name of the configuration in metric names.
-    const SUBJECT: &str;
+    const METRIC_NAME_PART: &str;
 
     /// Checks that the services the value depends on are available. A new value takes effect only once they are.
     fn check_dependencies(&self) -> impl Future<Output = Result<(), String>> + Send {
@@ -41,7 +41,7 @@ impl<T: Configuration> Reloadable<T> {
         make: impl Fn(&Path) -> anyhow::Result<T> + Send + 'static,
     ) -> anyhow::Result<Self> {
         let watch = Watch::new([path]).with_context(|| format!("cannot watch {}", path.display()))?;
-        let (seen, reloads) = (digest(path), metrics.register(|all| Reloads::register(all, T::SUBJECT)));
+        let (seen, reloads) = (digest(path), metrics.register(|all| ReloadMetrics::register(all, T::METRIC_NAME_PART)));
         let this = Self::fixed(make(path).with_context(|| path.display().to_string())?);
         reloads.set_active_digest(&seen);
         let follower = Reloader { path: path.to_owned(), seen, reloads, current: Arc::downgrade(&this.0) };
@@ -58,7 +58,7 @@ struct Reloader<T> {
     path: PathBuf,
     /// The digest of the last contents read, whether or not they were valid.
     seen: String,
-    reloads: Reloads,
+    reloads: ReloadMetrics,
     current: Weak<ArcSwap<T>>,
 }
 

@@ -9,11 +9,11 @@ pub fn host() -> String {
 }
 
 pub fn own_name() -> String {
-    name(&host())
+    identity_for_host(&host())
 }
 
 /// Returns the identity that upstream's server would have on `host`, so that both use the same Lease.
-pub fn name(host: &str) -> String {
+pub fn identity_for_host(host: &str) -> String {
     let mut hash = Sha256::new();
     for part in [host, COMPONENT] {
         hash.update(u16::try_from(part.len()).unwrap_or(u16::MAX).to_be_bytes());
@@ -28,6 +28,6 @@ mod tests {
 
     #[test]
     fn the_name_is_upstreams() {
-        assert_eq!(name("vm"), "apiserver-wlv32tlttr4jl3gtroqexyxapa");
+        assert_eq!(identity_for_host("vm"), "apiserver-wlv32tlttr4jl3gtroqexyxapa");
     }
 }

@@ -2,7 +2,7 @@
 
 use k8s_openapi::api::admissionregistration::v1::MatchCondition;
 use schema::Schemas;
-use schema::cel::{CheckError, Expression, Models, ResultType, Scope, Variables};
+use schema::cel::{CheckError, Expression, ResultType, Scope, TypeEnvironment, Variables};
 
 pub fn compile(list: &Option<Vec<MatchCondition>>, scope: Scope) -> Result<Vec<Expression>, String> {
     let made = list.iter().flatten().map(|condition| Expression::compile(&condition.expression, scope));
@@ -17,11 +17,11 @@ pub fn compile_with_variable(
     text: &str,
     wanted: ResultType,
 ) -> Result<Expression, CheckError> {
-    let (mut models, scope) = (Models::default(), Scope { only: Some(name), ..Scope::default() });
+    let (mut models, scope) = (TypeEnvironment::default(), Scope { only: Some(name), ..Scope::default() });
     if let Some(definition) = definition {
-        models.name(name, Schemas::builtin().definition(definition).expect("it is built in").node());
+        models.declare(name, Schemas::builtin().definition(definition).expect("it is built in").node());
     }
-    models.admit(text, scope, wanted)?;
+    models.validate_expression(text, scope, wanted)?;
     Ok(Expression::compile(text, scope)?)
 }
 
@@ -29,7 +29,7 @@ pub fn compile_with_variable(
 pub fn all_true(conditions: &[Expression], variables: &Variables) -> Result<bool, String> {
     let (mut all_true, mut errors) = (true, Vec::new());
     for condition in conditions {
-        match condition.holds(variables) {
+        match condition.evaluate_bool(variables) {
             Ok(answer) => all_true &= answer,
             Err(error) => errors.push(error.to_string()),
         }

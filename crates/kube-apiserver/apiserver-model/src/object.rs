@@ -20,9 +20,9 @@ pub fn encode(object: &Value) -> Vec<u8> {
     let object = object.as_object().unwrap_or(&empty);
     let mut out = Vec::with_capacity(4096);
     out.extend_from_slice(b"{\"kind\":");
-    write(&mut out, object.get("kind").unwrap_or(&Value::String(String::new())));
+    write_json(&mut out, object.get("kind").unwrap_or(&Value::String(String::new())));
     out.extend_from_slice(b",\"apiVersion\":");
-    write(&mut out, object.get("apiVersion").unwrap_or(&Value::String(String::new())));
+    write_json(&mut out, object.get("apiVersion").unwrap_or(&Value::String(String::new())));
     out.extend_from_slice(b",\"metadata\":{");
     write_members(&mut out, stored_metadata(object), true);
     out.push(b'}');
@@ -34,7 +34,7 @@ pub fn encode(object: &Value) -> Vec<u8> {
     out.push(b'}');
     // Upstream's server returns this data as it is stored, and its controllers compare the bytes.
     if out.starts_with(b"{\"kind\":\"ControllerRevision\"") {
-        return protobuf::escaped(&String::from_utf8_lossy(&out)).into_owned().into();
+        return protobuf::escape_like_go(&String::from_utf8_lossy(&out)).into_owned().into();
     }
     out
 }
@@ -81,18 +81,18 @@ fn write_members<'a>(out: &mut Vec<u8>, members: impl Iterator<Item = (&'a Strin
         if !std::mem::take(&mut first) {
             out.push(b',');
         }
-        write(out, key);
+        write_json(out, key);
         out.push(b':');
-        write(out, value);
+        write_json(out, value);
     }
 }
 
-fn write(out: &mut Vec<u8>, value: &impl serde::Serialize) {
+fn write_json(out: &mut Vec<u8>, value: &impl serde::Serialize) {
     serde_json::to_writer(out, value).expect("a JSON value with string keys always encodes into memory");
 }
 
 /// Returns the offset of the first member of `metadata`, or `None` if another program ordered the fields differently.
-fn splice_point(stored: &[u8]) -> Option<usize> {
+fn metadata_start(stored: &[u8]) -> Option<usize> {
     if !stored.starts_with(CANONICAL_START) {
         return None;
     }
@@ -103,19 +103,19 @@ fn splice_point(stored: &[u8]) -> Option<usize> {
 }
 
 /// Splits a served object at the comma before `metadata`.
-pub fn split_type(served: &[u8]) -> Option<(&[u8], &[u8])> {
-    Some(served.split_at(splice_point(served)? - METADATA.len() - 1))
+pub fn split_type_meta(served: &[u8]) -> Option<(&[u8], &[u8])> {
+    Some(served.split_at(metadata_start(served)? - METADATA.len() - 1))
 }
 
-pub fn metadata(served: &[u8]) -> Range<usize> {
-    let brace = splice_point(served).expect("what is served is in the canonical order") - 1;
+pub fn metadata_range(served: &[u8]) -> Range<usize> {
+    let brace = metadata_start(served).expect("what is served is in the canonical order") - 1;
     let mut rest = serde_json::Deserializer::from_slice(&served[brace..]).into_iter::<serde::de::IgnoredAny>();
     rest.next().and_then(Result::ok).expect("what is served is JSON");
     brace..brace + rest.byte_offset()
 }
 
 /// Encodes an object for a response. The result of a dry run has no resourceVersion.
-pub fn served(object: &Value) -> Bytes {
+pub fn encode_served(object: &Value) -> Bytes {
     match api::meta::resource_version(object).parse() {
         Ok(revision) => with_revision(&encode(object), revision),
         Err(_) => encode(object).into(),
@@ -125,17 +125,17 @@ pub fn served(object: &Value) -> Bytes {
 /// Inserts the resourceVersion into stored bytes, which gives the served form.
 pub fn with_revision(stored: &[u8], revision: u64) -> Bytes {
     let mut out = BytesMut::new();
-    splice(&mut out, stored, revision);
+    write_with_revision(&mut out, stored, revision);
     out.freeze()
 }
 
-fn splice(out: &mut BytesMut, stored: &[u8], revision: u64) {
-    let Some(at) = splice_point(stored) else {
+fn write_with_revision(out: &mut BytesMut, stored: &[u8], revision: u64) {
+    let Some(at) = metadata_start(stored) else {
         let parsed: Value = serde_json::from_slice(stored).unwrap_or_default();
         let encoded = encode(&parsed);
         // `encode` always yields the canonical order, so this recursion ends.
-        debug_assert!(splice_point(&encoded).is_some());
-        return splice(out, &encoded, revision);
+        debug_assert!(metadata_start(&encoded).is_some());
+        return write_with_revision(out, &encoded, revision);
     };
     let revision = revision.to_string();
     out.reserve(stored.len() + revision.len() + 24);
@@ -162,7 +162,7 @@ impl EventType {
         }
     }
 
-    pub fn head(self) -> &'static [u8] {
+    pub fn frame_prefix(self) -> &'static [u8] {
         match self {
             Self::Added => b"{\"type\":\"ADDED\",\"object\":",
             Self::Modified => b"{\"type\":\"MODIFIED\",\"object\":",
@@ -174,29 +174,29 @@ impl EventType {
 pub const FRAME_TAIL: &[u8] = b"}\n";
 
 /// Returns a watch frame, and the object in it as a slice of the same memory.
-pub fn frame(kind: EventType, stored: &[u8], revision: u64) -> (Bytes, Bytes) {
+pub fn watch_frame(kind: EventType, stored: &[u8], revision: u64) -> (Bytes, Bytes) {
     let mut out = BytesMut::with_capacity(stored.len() + 80);
-    out.put_slice(kind.head());
-    splice(&mut out, stored, revision);
+    out.put_slice(kind.frame_prefix());
+    write_with_revision(&mut out, stored, revision);
     out.put_slice(FRAME_TAIL);
     let frame = out.freeze();
-    let body = frame.slice(kind.head().len()..frame.len() - FRAME_TAIL.len());
+    let body = frame.slice(kind.frame_prefix().len()..frame.len() - FRAME_TAIL.len());
     (frame, body)
 }
 
 /// Builds a watch frame from an encoded object that already has the right resourceVersion.
-pub fn reframe(kind: EventType, body: &[u8]) -> Bytes {
-    Bytes::from([kind.head(), body, FRAME_TAIL].concat())
+pub fn frame_from_served(kind: EventType, body: &[u8]) -> Bytes {
+    Bytes::from([kind.frame_prefix(), body, FRAME_TAIL].concat())
 }
 
 /// Returns the object in a watch frame, without copying it.
 pub fn unframe(kind: EventType, frame: &Bytes) -> Bytes {
-    frame.slice(kind.head().len()..frame.len() - FRAME_TAIL.len())
+    frame.slice(kind.frame_prefix().len()..frame.len() - FRAME_TAIL.len())
 }
 
 /// Returns a copy of a served object with another resourceVersion.
 pub fn at_revision(served: &[u8], revision: u64) -> Bytes {
-    let Some(at) = splice_point(served) else { return Bytes::copy_from_slice(served) };
+    let Some(at) = metadata_start(served) else { return Bytes::copy_from_slice(served) };
     let head = b"\"resourceVersion\":\"";
     let rest = &served[at..];
     let Some(end) = rest.strip_prefix(head).and_then(|r| r.iter().position(|b| *b == b'"')) else {
@@ -306,8 +306,8 @@ mod tests {
     #[test]
     fn a_frame_holds_its_object() {
         let stored = encode(&json!({"apiVersion": "v1", "kind": "A", "metadata": {"name": "x"}}));
-        let (frame, body) = frame(EventType::Added, &stored, 5);
-        assert_eq!(frame, reframe(EventType::Added, &body));
+        let (frame, body) = watch_frame(EventType::Added, &stored, 5);
+        assert_eq!(frame, frame_from_served(EventType::Added, &body));
         assert_eq!(at_revision(&body, 12), with_revision(&stored, 12));
     }
 

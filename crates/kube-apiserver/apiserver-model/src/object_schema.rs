@@ -7,11 +7,11 @@ use serde_json::Value;
 #[derive(Clone, Copy)]
 pub struct ObjectSchema<'a> {
     pub row: &'a Resource,
-    model: Model<'a>,
+    model: SchemaSource<'a>,
 }
 
 #[derive(Clone, Copy)]
-enum Model<'a> {
+enum SchemaSource<'a> {
     Typed(&'a Node),
     Custom(&'a Custom),
     /// There is no schema.
@@ -21,39 +21,39 @@ enum Model<'a> {
 impl<'a> ObjectSchema<'a> {
     pub fn builtin(row: &'a Resource) -> Self {
         let node = Schemas::builtin().kind(&row.group, &row.version, &row.kind);
-        Self { row, model: node.map_or(Model::Free, Model::Typed) }
+        Self { row, model: node.map_or(SchemaSource::Free, SchemaSource::Typed) }
     }
 
     pub fn custom(row: &'a Resource, custom: &'a Custom) -> Self {
-        Self { row, model: Model::Custom(custom) }
+        Self { row, model: SchemaSource::Custom(custom) }
     }
 
     pub fn gvk(self) -> Gvk {
         Gvk::new(&self.row.group, &self.row.version, &self.row.kind)
     }
 
-    pub fn node(self) -> Option<&'a Node> {
+    pub fn ownership_schema(self) -> Option<&'a Node> {
         match self.model {
-            Model::Typed(node) => Some(node),
-            Model::Custom(custom) => Some(custom.node()),
-            Model::Free => None,
+            SchemaSource::Typed(node) => Some(node),
+            SchemaSource::Custom(custom) => Some(custom.node()),
+            SchemaSource::Free => None,
         }
     }
 
     /// Returns the kind's schema, if the kind supports strategic merge patches.
     pub fn typed(self) -> Option<&'a Node> {
         match self.model {
-            Model::Typed(node) => Some(node),
-            Model::Custom(_) | Model::Free => None,
+            SchemaSource::Typed(node) => Some(node),
+            SchemaSource::Custom(_) | SchemaSource::Free => None,
         }
     }
 
     /// Decodes an object that a client sent. Also returns warnings for the client.
     pub fn decode_json(self, bytes: &[u8], validation: FieldValidation) -> Result<(Value, Vec<String>), DecodeError> {
         match self.model {
-            Model::Typed(node) => schema::decode_json(bytes, &self.gvk(), node, validation),
-            Model::Custom(custom) => custom.decode_json(bytes, validation),
-            Model::Free => {
+            SchemaSource::Typed(node) => schema::decode_json(bytes, &self.gvk(), node, validation),
+            SchemaSource::Custom(custom) => custom.decode_json(bytes, validation),
+            SchemaSource::Free => {
                 let unrecognized = |e: serde_json::Error| schema::unrecognized(bytes, &self.gvk(), e.to_string());
                 let mut object = serde_json::from_slice(bytes).map_err(unrecognized)?;
                 self.row.set_type(&mut object);
@@ -65,17 +65,17 @@ impl<'a> ObjectSchema<'a> {
     /// Like [`Self::decode_json`], for a parsed object such as the result of a patch.
     pub fn decode_value(self, value: &Value, validation: FieldValidation) -> Result<(Value, Vec<String>), DecodeError> {
         match self.model {
-            Model::Typed(node) => schema::decode_value(value, &self.gvk(), node, validation),
-            Model::Custom(custom) => custom.decode_value(value, validation),
-            Model::Free => Ok((value.clone(), Vec::new())),
+            SchemaSource::Typed(node) => schema::decode_value(value, &self.gvk(), node, validation),
+            SchemaSource::Custom(custom) => custom.decode_value(value, validation),
+            SchemaSource::Free => Ok((value.clone(), Vec::new())),
         }
     }
 
     /// Like [`Self::decode_value`], for the result of a server-side apply.
     pub fn decode_applied(self, value: &Value) -> Result<Value, DecodeError> {
         match self.model {
-            Model::Custom(custom) => custom.decode_applied(value),
-            Model::Typed(_) | Model::Free => Ok(self.decode_value(value, FieldValidation::Ignore)?.0),
+            SchemaSource::Custom(custom) => custom.decode_applied(value),
+            SchemaSource::Typed(_) | SchemaSource::Free => Ok(self.decode_value(value, FieldValidation::Ignore)?.0),
         }
     }
 }

@@ -20,7 +20,7 @@ impl WriteOptions {
     /// `kind` names the type of the options in errors, such as `CreateOptions`.
     pub fn parse(query: &Query, kind: &str) -> Result<Self, ApiError> {
         let mut errors = ErrorList::new();
-        let dry_run = dry_run(query.all("dryRun"), &mut errors);
+        let dry_run = parse_dry_run(query.all("dryRun"), &mut errors);
         let validation = query.get("fieldValidation").unwrap_or_default();
         let field_validation = FieldValidation::parse(validation).unwrap_or_else(|| {
             let supported = ["", "Ignore", "Strict", "Warn"];
@@ -64,7 +64,7 @@ pub fn check_manager(manager: &str, path: impl Fn() -> Path, errors: &mut ErrorL
 
 pub const MAX_MANAGER_LENGTH: usize = 128;
 
-fn dry_run<'a>(values: impl Iterator<Item = &'a str>, errors: &mut ErrorList) -> bool {
+fn parse_dry_run<'a>(values: impl Iterator<Item = &'a str>, errors: &mut ErrorList) -> bool {
     let values: Vec<&str> = values.collect();
     if values.iter().any(|value| *value != "All") {
         errors.push(Error::not_supported(&Path::new("dryRun"), values, &["All"]));
@@ -145,7 +145,7 @@ impl Deletion {
 
     fn validated(options: DeleteOptions) -> Result<Self, ApiError> {
         let mut errors = ErrorList::new();
-        let dry_run = dry_run(options.dry_run.iter().flatten().map(String::as_str), &mut errors);
+        let dry_run = parse_dry_run(options.dry_run.iter().flatten().map(String::as_str), &mut errors);
         let path = Path::new("propagationPolicy");
         if options.propagation_policy.is_some() && options.orphan_dependents.is_some() {
             let why = "orphanDependents and deletionPropagation cannot be both set";

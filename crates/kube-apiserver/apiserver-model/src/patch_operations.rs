@@ -32,7 +32,7 @@ pub enum PatchError {
 }
 
 /// Decodes a list of operations. Go encodes an empty list as null.
-pub fn read(mut list: Value) -> Result<Patch, serde_json::Error> {
+pub fn decode_patch(mut list: Value) -> Result<Patch, serde_json::Error> {
     for operation in list.as_array_mut().into_iter().flatten().filter_map(Value::as_object_mut) {
         operation.entry("value").or_insert(Value::Null);
         for field in ["path", "from"] {
@@ -173,7 +173,7 @@ mod tests {
 
     fn patched(operations: impl IntoIterator<Item = Value>) -> Result<Value, PatchError> {
         let mut object = json!({"data": {"a": "b"}, "list": [1, 2]});
-        apply_patch(&mut object, &read(operations.into_iter().collect()).expect("a patch")).map(|()| object)
+        apply_patch(&mut object, &decode_patch(operations.into_iter().collect()).expect("a patch")).map(|()| object)
     }
 
     #[test]

@@ -4,7 +4,7 @@ use api::field::{Error, Path};
 use api::selector::Selector;
 use api::table::Resource;
 use api::{ApiError, meta};
-use schema::apply::{Element, Entry, FieldSet, Managed};
+use schema::apply::{Element, Entry, FieldSet, ManagedFields};
 use serde_json::{Map, Value, json};
 
 use crate::catalog::Kind;
@@ -35,7 +35,8 @@ pub fn apply(row: &Resource, old: &Value, scale: &Value) -> Result<Value, ApiErr
 /// If the object has just been scaled to zero, returns it as field management sees it. A Scale omits zero replicas, so
 /// no manager owns the field, and the next apply has no conflict.
 pub fn without_zero_replicas(row: &Resource, old: &Value, new: &Value) -> Option<Value> {
-    let mut seen = (read(row, old).0 != 0 && read(row, new).0 == 0).then(|| new.clone())?;
+    let mut seen =
+        (replicas_and_selector(row, old).0 != 0 && replicas_and_selector(row, new).0 == 0).then(|| new.clone())?;
     let fields = replicas_path(row);
     let (last, above) = fields.split_last()?;
     above.iter().try_fold(&mut seen, |at, field| at.get_mut(field))?.as_object_mut()?.remove(*last);
@@ -44,7 +45,7 @@ pub fn without_zero_replicas(row: &Resource, old: &Value, new: &Value) -> Option
 
 /// Returns whether a manager owns the replicas field, at its path in the manager's API version.
 pub fn is_owned_by(kind: &Kind, owner: &Entry) -> bool {
-    let sibling = kind.sibling(&owner.api_version);
+    let sibling = kind.in_api_version(&owner.api_version);
     let path = replicas_path(sibling.as_ref().map_or(&kind.row, |sibling| &sibling.row));
     owner.fields.has(&path.into_iter().map(Element::field).collect::<Vec<_>>())
 }
@@ -66,7 +67,7 @@ pub fn set_replicas(row: &Resource, object: &mut Value, replicas: i64) {
 }
 
 /// Returns an object's desired replicas, current replicas and label selector.
-pub fn read(row: &Resource, object: &Value) -> (i64, i64, String) {
+pub fn replicas_and_selector(row: &Resource, object: &Value) -> (i64, i64, String) {
     let number = |value: Option<&Value>| value.and_then(Value::as_i64).unwrap_or(0);
     match row.custom.as_ref().and_then(|custom| custom.scale.as_ref()) {
         Some(paths) => {
@@ -76,7 +77,7 @@ pub fn read(row: &Resource, object: &Value) -> (i64, i64, String) {
         }
         None => {
             let (spec, status) = (object.pointer("/spec/replicas"), object.pointer("/status/replicas"));
-            (number(spec), number(status), selector(&object["spec"]["selector"]))
+            (number(spec), number(status), format_selector(&object["spec"]["selector"]))
         }
     }
 }
@@ -88,7 +89,7 @@ pub fn to_scale(row: &Resource, object: &Value) -> Value {
             metadata.insert(field.to_owned(), value.clone());
         }
     }
-    let (replicas, current, selector) = read(row, object);
+    let (replicas, current, selector) = replicas_and_selector(row, object);
     let mut spec = json!({});
     if replicas != 0 {
         spec["replicas"] = replicas.into();
@@ -105,14 +106,14 @@ pub fn to_scale_with_managers(kind: &Kind, object: &Value) -> Value {
     let mut fields = FieldSet::default();
     fields.insert(&["spec", "replicas"].map(Element::field));
     let of_scale = |owner: Entry| Entry { api_version: "autoscaling/v1".to_owned(), fields: fields.clone(), ..owner };
-    let owners = Managed::of(object).unwrap_or_default().0.into_iter().filter(|owner| is_owned_by(kind, owner));
+    let owners = ManagedFields::of(object).unwrap_or_default().0.into_iter().filter(|owner| is_owned_by(kind, owner));
     let mut scale = to_scale(&kind.row, object);
-    Managed(owners.map(of_scale).collect()).write(&mut scale);
+    ManagedFields(owners.map(of_scale).collect()).write(&mut scale);
     scale
 }
 
 /// Formats a label selector, or the plain map of a ReplicationController.
-fn selector(value: &Value) -> String {
+fn format_selector(value: &Value) -> String {
     if value["matchLabels"].is_object() || value["matchExpressions"].is_array() {
         return Selector::from_value(value).map(|s| s.to_string()).unwrap_or_default();
     }
@@ -137,7 +138,7 @@ mod tests {
         let scale = to_scale(row, &object);
         assert_eq!(scale["status"], json!({"replicas": 2, "selector": "app=web"}));
         assert!(scale["metadata"].get("labels").is_none());
-        assert_eq!(selector(&json!({"matchLabels": "x"})), "matchLabels=x");
+        assert_eq!(format_selector(&json!({"matchLabels": "x"})), "matchLabels=x");
         let mut wanted = scale.clone();
         wanted["spec"]["replicas"] = 5.into();
         assert_eq!(apply(row, &object, &wanted).expect("valid")["spec"]["replicas"], 5);

@@ -31,14 +31,14 @@ pub fn detect_idle_watch<T>(poll: impl FnOnce() -> T) -> (T, bool) {
     (poll(), IS_IDLE_WATCH.get())
 }
 
-pub struct Callers {
+pub struct ConnectionLimiter {
     max_connections: usize,
     permits: Arc<Semaphore>,
     /// Unauthenticated connections, oldest first. Some may have closed or authenticated since.
-    unauthenticated_callers: VecDeque<Weak<Caller>>,
+    unauthenticated_callers: VecDeque<Weak<ClientConnection>>,
 }
 
-pub struct Caller {
+pub struct ClientConnection {
     pub address: IpAddr,
     has_request: AtomicBool,
     is_authenticated: AtomicBool,
@@ -46,7 +46,7 @@ pub struct Caller {
     stop: OnceLock<CancellationToken>,
 }
 
-impl Callers {
+impl ConnectionLimiter {
     pub fn new(max_connections: usize) -> Self {
         Self {
             max_connections,
@@ -57,8 +57,8 @@ impl Callers {
 
     /// Admits a connection. Drop the permit after [`ClientConnection::wait_for_close`]. Returns `None` if the
     /// limit is reached and all connections have authenticated.
-    pub async fn admit(&mut self, address: IpAddr) -> Option<(Arc<Caller>, OwnedSemaphorePermit)> {
-        let if_unauthenticated = |of: &Weak<Caller>| of.upgrade().filter(|caller| !caller.is_authenticated());
+    pub async fn admit(&mut self, address: IpAddr) -> Option<(Arc<ClientConnection>, OwnedSemaphorePermit)> {
+        let if_unauthenticated = |of: &Weak<ClientConnection>| of.upgrade().filter(|caller| !caller.is_authenticated());
         if self.unauthenticated_callers.len() > 2 * self.max_connections {
             self.unauthenticated_callers.retain(|caller| if_unauthenticated(caller).is_some());
         }
@@ -70,7 +70,7 @@ impl Callers {
         }
         // The displaced connection may have closed already, and another may have taken its permit.
         let permit = tokio::time::timeout(DISPLACE_TIMEOUT, self.permits.clone().acquire_owned()).await.ok()?.ok()?;
-        let caller = Arc::new(Caller {
+        let caller = Arc::new(ClientConnection {
             address,
             has_request: false.into(),
             is_authenticated: false.into(),
@@ -82,7 +82,7 @@ impl Callers {
     }
 }
 
-impl Caller {
+impl ClientConnection {
     pub fn record_request(&self) {
         self.has_request.store(true, Ordering::Relaxed);
     }
@@ -119,7 +119,10 @@ impl Caller {
 mod tests {
     use super::*;
 
-    async fn connect(callers: &mut Callers, note: &[fn(&Caller)]) -> Option<tokio::task::JoinHandle<()>> {
+    async fn connect(
+        callers: &mut ConnectionLimiter,
+        note: &[fn(&ClientConnection)],
+    ) -> Option<tokio::task::JoinHandle<()>> {
         let (caller, permit) = callers.admit([10, 0, 0, 1].into()).await?;
         note.iter().for_each(|note| note(&caller));
         Some(tokio::spawn(async move {
@@ -130,10 +133,11 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn idle_and_unauthenticated_connections_are_closed() {
-        let (mut callers, user) = (Callers::new(2), [Caller::record_request, Caller::record_authenticated]);
+        let (mut callers, user) =
+            (ConnectionLimiter::new(2), [ClientConnection::record_request, ClientConnection::record_authenticated]);
         let first = connect(&mut callers, &user).await.expect("room");
         connect(&mut callers, &[]).await.expect("room").await.expect("it is silent");
-        let if_unauthenticated = connect(&mut callers, &[Caller::record_request]).await.expect("room");
+        let if_unauthenticated = connect(&mut callers, &[ClientConnection::record_request]).await.expect("room");
         connect(&mut callers, &user).await.expect("the stranger's place");
         assert!(connect(&mut callers, &user).await.is_none());
         assert_eq!((first.is_finished(), if_unauthenticated.is_finished()), (false, true));

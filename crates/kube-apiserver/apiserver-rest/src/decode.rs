@@ -20,7 +20,7 @@ pub async fn object(
     schema: ObjectSchema<'_>,
     validation: FieldValidation,
 ) -> Result<Value, ApiError> {
-    audited(request, schema, &read(request).await?, validation)
+    decode_and_audit(request, schema, &read_encoded_body(request).await?, validation)
 }
 
 /// Like [`object`], for a kind that has defaults.
@@ -39,18 +39,18 @@ pub(crate) fn audit_defaults(request: &Request, kind: &Kind, object: &Value) {
         let mut object = object.clone();
         if kind.strategy.default(&mut object).is_ok() {
             kind.row.set_type(&mut object);
-            audit_context.decoded(&object);
+            audit_context.record_decoded_object(&object);
         }
     });
 }
 
 /// Reads the body, from which [`from_body`] can decode the object again for a retry.
-pub(crate) async fn read(request: &Request) -> Result<(Encoding, Bytes), ApiError> {
+pub(crate) async fn read_encoded_body(request: &Request) -> Result<(Encoding, Bytes), ApiError> {
     Ok((body::encoding(&request.headers)?, request.read_unaudited().await?))
 }
 
 /// Decodes the body and records it in the audit event.
-pub(crate) fn audited(
+pub(crate) fn decode_and_audit(
     request: &Request,
     schema: ObjectSchema<'_>,
     sent: &(Encoding, Bytes),
@@ -59,7 +59,7 @@ pub(crate) fn audited(
     let decoded = from_body(request, schema, sent, validation);
     // Record the decoded object, because parsing the body again could yield a different one.
     request.audit(|audit_context| match &decoded {
-        Ok(object) => audit_context.decoded(object),
+        Ok(object) => audit_context.record_decoded_object(object),
         Err(_) => audit_context.record_raw_body(body::media_type(&request.headers), &sent.1),
     });
     decoded
@@ -161,11 +161,11 @@ fn from_json(
 
 /// Returns whether valid JSON has `metadata.managedFields: []`.
 fn has_empty_managed_fields(object: &[u8]) -> bool {
-    let list = member(object, "metadata").and_then(|metadata| member(metadata, "managedFields"));
+    let list = find_json_member(object, "metadata").and_then(|metadata| find_json_member(metadata, "managedFields"));
     list.and_then(|list| list.strip_prefix(b"[")).is_some_and(|rest| rest.trim_ascii() == b"]")
 }
 
-fn member<'a>(object: &'a [u8], wanted: &str) -> Option<&'a [u8]> {
+fn find_json_member<'a>(object: &'a [u8], wanted: &str) -> Option<&'a [u8]> {
     let mut found = None;
     let scanned = <Skim>::new(object).members(|json, name| {
         let value = json.skip()?;

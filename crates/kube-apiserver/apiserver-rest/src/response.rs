@@ -14,11 +14,11 @@ use serde_json::{Value, json};
 
 use crate::call::Call;
 
-pub fn object(call: &Call<'_>, code: StatusCode, bytes: Bytes) -> Result<Reply, ApiError> {
+pub fn object_reply(call: &Call<'_>, code: StatusCode, bytes: Bytes) -> Result<Reply, ApiError> {
     let request = call.request;
     if request.accept.shape == Shape::Object {
         let Some(node) = protobuf_schema(call) else { return Ok(Reply::bytes(code, bytes)) };
-        return Ok(message(call, code, &protobuf::encode(&bytes, node).map_err(ApiError::internal)?));
+        return Ok(protobuf_reply(call, code, &protobuf::encode(&bytes, node).map_err(ApiError::internal)?));
     }
     let value: Value = serde_json::from_slice(&bytes).map_err(ApiError::internal)?;
     Ok(Reply::json(code, &shaped(&call.kind.row, request, value)?))
@@ -30,8 +30,8 @@ pub(crate) fn protobuf_schema<'a>(call: &Call<'a>) -> Option<&'a Node> {
     call.kind.message.as_ref().filter(|_| (accept.shape, accept.encoding) == (Shape::Object, Encoding::Protobuf))
 }
 
-pub fn message(call: &Call<'_>, code: StatusCode, message: &[u8]) -> Reply {
-    let wrapped = protobuf::wrap(&call.kind.row.api_version(), &call.kind.row.kind, message);
+pub fn protobuf_reply(call: &Call<'_>, code: StatusCode, message: &[u8]) -> Reply {
+    let wrapped = protobuf::wrap_in_envelope(&call.kind.row.api_version(), &call.kind.row.kind, message);
     Reply::new(code, protobuf::MEDIA_TYPE, Payload::Bytes(wrapped.into()))
 }
 
@@ -42,11 +42,11 @@ pub(crate) fn shaped(row: &Resource, request: &Request, value: Value) -> Result<
         Shape::Metadata(api_version) => partial(&value, api_version),
         Shape::MetadataList(_) => return Err(not_a_list_error(row)),
         // Create-only kinds, such as access reviews and TokenRequests, have no Table form.
-        Shape::Table(_) if row.verbs == Verbs::Create => return Err(ApiError::no_such_form(&[JSON])),
+        Shape::Table(_) if row.verbs == Verbs::Create => return Err(ApiError::unsupported_representation(&[JSON])),
         Shape::Table(api_version) => {
             let version = meta::resource_version(&value).to_owned();
-            let include = Include::parse(request)?;
-            let rows = [self::row(row, &value, request.now, include, api_version)];
+            let include = IncludeObject::parse(request)?;
+            let rows = [self::table_row(row, &value, request.now, include, api_version)];
             json!(Table::new(row, api_version, json!({"resourceVersion": version}), rows))
         }
     })
@@ -68,13 +68,13 @@ fn wrong_shape_error(asked: &str, found: &str, row: &Resource, kind: &str) -> Ap
 
 /// The `includeObject` option: how much of each object a Table row contains.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Include {
+pub enum IncludeObject {
     None,
     Metadata,
     Object,
 }
 
-impl Include {
+impl IncludeObject {
     pub fn parse(request: &Request) -> Result<Self, ApiError> {
         match request.query.get("includeObject").unwrap_or_default() {
             "" | "Metadata" => Ok(Self::Metadata),
@@ -92,13 +92,13 @@ pub fn partial(object: &Value, api_version: &str) -> Value {
     json!({"kind": "PartialObjectMetadata", "apiVersion": api_version, "metadata": object["metadata"]})
 }
 
-pub fn row(row: &Resource, object: &Value, now: Timestamp, include: Include, api_version: &str) -> Value {
+pub fn table_row(row: &Resource, object: &Value, now: Timestamp, include: IncludeObject, api_version: &str) -> Value {
     // Unlike upstream, a row always has exactly one cell per column.
-    let mut out = json!({"cells": row.line(object).at(now)});
+    let mut out = json!({"cells": row.table_line(object).values_at(now)});
     out["object"] = match include {
-        Include::None => Value::Null,
-        Include::Metadata => partial(object, api_version),
-        Include::Object => object.clone(),
+        IncludeObject::None => Value::Null,
+        IncludeObject::Metadata => partial(object, api_version),
+        IncludeObject::Object => object.clone(),
     };
     out
 }
@@ -139,7 +139,7 @@ mod tests {
         let catalog = Catalog::builtin();
         let kind = catalog.find("", "v1", "configmaps").expect("built in");
         let object = json!({"metadata": {"name": "a"}});
-        let got = row(&kind.row, &object, Timestamp::UNIX_EPOCH, Include::None, "meta.k8s.io/v1");
+        let got = table_row(&kind.row, &object, Timestamp::UNIX_EPOCH, IncludeObject::None, "meta.k8s.io/v1");
         assert_eq!(got.get("object"), Some(&Value::Null));
     }
 }

@@ -50,7 +50,7 @@ async fn route(api: &dyn RestContext, request: &Request) -> Result<Reply, ApiErr
     if kind.row.verbs == Verbs::Create {
         return match info.verb.as_str() {
             _ if !info.name.is_empty() && !is_collection(request) => no_route(api, request),
-            "create" => Box::pin(review(&call)).await,
+            "create" => Box::pin(route_review(&call)).await,
             _ => Err(ApiError::method_not_allowed()),
         };
     }
@@ -66,12 +66,12 @@ async fn route(api: &dyn RestContext, request: &Request) -> Result<Reply, ApiErr
     match (info.verb.as_str(), info.name.is_empty() || is_collection(request)) {
         ("get", false) => Box::pin(read::get(&call)).await,
         ("list", _) => Box::pin(read::list(&call)).await,
-        ("watch", _) => websocket::watch(request, Box::pin(watch::watch(&call)).await?),
+        ("watch", _) => websocket::upgrade_watch(request, Box::pin(watch::watch(&call)).await?),
         ("create", true) => Box::pin(mutating::create(&call)).await,
         ("update", false) => Box::pin(mutating::replace(&call, false)).await,
         ("patch", false) => Box::pin(patch::patch(&call, false)).await,
         ("delete", false) => Box::pin(mutating::delete(&call)).await,
-        ("deletecollection", _) => Box::pin(mutating::collection(&call)).await,
+        ("deletecollection", _) => Box::pin(mutating::delete_collection(&call)).await,
         _ => Err(ApiError::method_not_allowed()),
     }
 }
@@ -95,15 +95,15 @@ fn is_collection(request: &Request) -> bool {
     matches!(request.info.verb.as_str(), "list" | "watch" | "deletecollection")
 }
 
-async fn review(call: &Call<'_>) -> Result<Reply, ApiError> {
+async fn route_review(call: &Call<'_>) -> Result<Reply, ApiError> {
     match &*call.kind.row.kind {
-        "TokenReview" => review::token(call).await,
+        "TokenReview" => review::token_review(call).await,
         "SelfSubjectReview" => review::self_subject_review(call).await,
-        "SubjectAccessReview" => access::subject(call, access::ReviewSubject::Given).await,
-        "LocalSubjectAccessReview" => access::subject(call, access::ReviewSubject::Local).await,
-        "SelfSubjectAccessReview" => access::subject(call, access::ReviewSubject::Own).await,
-        "SelfSubjectRulesReview" => access::rules(call).await,
-        "Binding" => binding::legacy(call).await,
+        "SubjectAccessReview" => access::subject_access_review(call, access::ReviewSubject::Given).await,
+        "LocalSubjectAccessReview" => access::subject_access_review(call, access::ReviewSubject::Local).await,
+        "SelfSubjectAccessReview" => access::subject_access_review(call, access::ReviewSubject::Own).await,
+        "SelfSubjectRulesReview" => access::rules_review(call).await,
+        "Binding" => binding::handle_legacy_binding(call).await,
         other => Err(ApiError::internal(format!("no handler for {other}"))),
     }
 }

@@ -55,7 +55,7 @@ impl Framing {
         }
     }
 
-    fn greeting(self) -> Option<Message> {
+    fn initial_message(self) -> Option<Message> {
         matches!(self, Self::Binary | Self::Base64).then(|| self.message(Bytes::new()))
     }
 }
@@ -74,7 +74,7 @@ fn protocols(headers: &HeaderMap) -> Vec<&str> {
 }
 
 /// Moves a token from the subprotocols to the Authorization header, so that it is not forwarded.
-pub fn authorize(headers: &mut HeaderMap) -> Result<(), ApiError> {
+pub fn move_token_to_header(headers: &mut HeaderMap) -> Result<(), ApiError> {
     if !is_upgrade_request(headers) {
         return Ok(());
     }
@@ -96,7 +96,7 @@ pub fn authorize(headers: &mut HeaderMap) -> Result<(), ApiError> {
 }
 
 /// Sends a watch over a WebSocket if the client requested one, and otherwise returns the reply unchanged.
-pub fn watch(request: &Request, reply: Reply) -> Result<Reply, ApiError> {
+pub fn upgrade_watch(request: &Request, reply: Reply) -> Result<Reply, ApiError> {
     if !is_upgrade_request(&request.headers) {
         return Ok(reply);
     }
@@ -106,7 +106,7 @@ pub fn watch(request: &Request, reply: Reply) -> Result<Reply, ApiError> {
 }
 
 /// Like [`upgrade_watch`], for a log.
-pub fn log(request: &Request, reply: Reply) -> Result<Reply, ApiError> {
+pub fn upgrade_log(request: &Request, reply: Reply) -> Result<Reply, ApiError> {
     if !is_upgrade_request(&request.headers) {
         return Ok(reply);
     }
@@ -131,11 +131,11 @@ fn switch(request: &Request, reply: Reply, protocol: Option<&str>, framing: Fram
     };
     let accept = HeaderValue::from_str(&derive_accept_key(key.as_bytes())).expect("base64 is a header's value");
     let mut switched = Reply::new(StatusCode::SWITCHING_PROTOCOLS, "", Payload::Bytes(Bytes::new()))
-        .with(header::UPGRADE, HeaderValue::from_static("websocket"))
-        .with(header::CONNECTION, HeaderValue::from_static("Upgrade"))
-        .with(header::SEC_WEBSOCKET_ACCEPT, accept);
+        .with_header(header::UPGRADE, HeaderValue::from_static("websocket"))
+        .with_header(header::CONNECTION, HeaderValue::from_static("Upgrade"))
+        .with_header(header::SEC_WEBSOCKET_ACCEPT, accept);
     if let Some(protocol) = protocol.and_then(|protocol| HeaderValue::from_str(protocol).ok()) {
-        switched = switched.with(header::SEC_WEBSOCKET_PROTOCOL, protocol);
+        switched = switched.with_header(header::SEC_WEBSOCKET_PROTOCOL, protocol);
     }
     tokio::spawn(stall::abort_on_stall(send(upgrade, chunks, framing)));
     Ok(switched)
@@ -153,7 +153,7 @@ async fn send(upgrade: OnUpgrade, mut chunks: Body, framing: Framing) {
         .max_message_size(Some(MAX_CLIENT_MESSAGE_BYTES));
     let connection = FrameAligned::new(TokioIo::new(upgraded));
     let mut client = WebSocketStream::from_raw_socket(connection, Role::Server, Some(bounds)).await;
-    let mut next = framing.greeting();
+    let mut next = framing.initial_message();
     loop {
         if let Some(message) = next.take()
             && client.send(message).await.is_err()
@@ -195,7 +195,7 @@ mod tests {
             headers.insert(header::UPGRADE, HeaderValue::from_static("WebSocket"));
             headers.insert(header::CONNECTION, HeaderValue::from_static("keep-alive, Upgrade"));
             headers.insert(header::SEC_WEBSOCKET_PROTOCOL, offered.parse().expect("a header's value"));
-            let done = authorize(&mut headers).ok();
+            let done = move_token_to_header(&mut headers).ok();
             let text = |name| headers.get(name).map_or("", |value| value.to_str().expect("text"));
             let found = done.map(|()| (text(header::AUTHORIZATION), text(header::SEC_WEBSOCKET_PROTOCOL)));
             assert_eq!(found, expected, "{offered}");

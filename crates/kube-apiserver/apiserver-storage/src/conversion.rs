@@ -23,7 +23,7 @@ pub async fn served(api: &dyn WebhookTransport, kind: &Kind, stored: Value) -> R
 }
 
 /// Converts stored objects to the version of `kind`.
-pub async fn all_served(
+pub async fn all_to_served_version(
     api: &dyn WebhookTransport,
     kind: &Kind,
     mut objects: Vec<Value>,
@@ -56,16 +56,16 @@ pub async fn between_versions(
 }
 
 /// Converts an encoded stored object to the version of `kind`.
-pub async fn bytes(api: &dyn WebhookTransport, kind: &Kind, stored: &Bytes) -> Result<Bytes, ApiError> {
+pub async fn convert_bytes(api: &dyn WebhookTransport, kind: &Kind, stored: &Bytes) -> Result<Bytes, ApiError> {
     if kind.converter.is_none() || stored.starts_with(object::type_meta(&kind.row).as_bytes()) {
         return Ok(kind.served_bytes(stored));
     }
     let value = serde_json::from_slice(stored).map_err(ApiError::internal)?;
-    Ok(object::served(&served(api, kind, value).await?))
+    Ok(object::encode_served(&served(api, kind, value).await?))
 }
 
 /// Converts cached objects to the version of `kind`.
-pub async fn entries(
+pub async fn convert_entries(
     api: &dyn WebhookTransport,
     kind: &Kind,
     mut entries: Vec<Arc<Entry>>,
@@ -85,14 +85,14 @@ pub async fn entries(
     let others: Vec<&mut Arc<Entry>> =
         entries.iter_mut().filter(|entry| !entry.body.starts_with(as_wanted.as_bytes())).collect();
     let values = others.iter().map(|entry| entry.value()).collect();
-    for (entry, value) in others.into_iter().zip(all_served(api, kind, values).await?) {
+    for (entry, value) in others.into_iter().zip(all_to_served_version(api, kind, values).await?) {
         *entry = entry.cache_converted(&kind.row, &value);
     }
     Ok(entries)
 }
 
 /// Converts watch events if that needs a webhook. Other events are converted as they are sent.
-pub async fn events(
+pub async fn convert_events(
     api: &dyn WebhookTransport,
     kind: &Kind,
     batch: Vec<Arc<Event>>,
@@ -101,13 +101,13 @@ pub async fn events(
         return Ok(batch);
     }
     let states = batch.iter().flat_map(|event| [Some(&event.entry), event.previous.as_ref()]).flatten();
-    let mut states = entries(api, kind, states.cloned().collect()).await?.into_iter();
+    let mut states = convert_entries(api, kind, states.cloned().collect()).await?.into_iter();
     let mut converted = Vec::with_capacity(batch.len());
     for event in batch {
         let Some(entry) = states.next() else { break };
         let previous = event.previous.as_ref().and_then(|_| states.next());
         let same = Arc::ptr_eq(&entry, &event.entry);
-        let frame = if same { event.frame.clone() } else { object::reframe(event.event_type, &entry.body) };
+        let frame = if same { event.frame.clone() } else { object::frame_from_served(event.event_type, &entry.body) };
         converted.push(Arc::new(Event::new(event.event_type, entry, previous, event.revision, frame)));
     }
     Ok(converted)

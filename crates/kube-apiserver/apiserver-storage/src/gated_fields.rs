@@ -33,7 +33,7 @@ pub struct GatedFields {
 
 impl GatedFields {
     /// Copies the fields whose gates are off out of an object of a built-in kind.
-    pub fn with(features: Features, row: &Resource, object: &Value) -> Self {
+    pub fn extract_from(features: Features, row: &Resource, object: &Value) -> Self {
         let (template, patterns): (_, &[&str]) = match (&*row.group, &*row.kind) {
             ("", "Pod") => ("", POD_SPEC),
             ("", "PodTemplate") => ("/template", POD_SPEC),
@@ -46,11 +46,11 @@ impl GatedFields {
         };
         let mut found = Vec::new();
         for pattern in patterns {
-            let below = object.pointer(template).map(|top| find(top, pattern)).unwrap_or_default();
+            let below = object.pointer(template).map(|top| find_by_pattern(top, pattern)).unwrap_or_default();
             found.extend(below.into_iter().map(|(pointer, value)| (format!("{template}{pointer}"), value)));
         }
         if row.custom.is_none() {
-            let is_off = |field: &features::fields::Found| !features.is_named_on(field.gate);
+            let is_off = |field: &features::fields::GatedField| !features.is_on_by_name(field.gate);
             let others = features::fields::find(&row.kind, object).into_iter().filter(is_off);
             found.extend(others.map(|field| (field.pointer(), field.value)));
         }
@@ -80,7 +80,7 @@ impl GatedFields {
     ///
     /// A changed pod template does not get them, because no new ReplicaSet could ever match it. A status does not
     /// either, because only its writer knows the right values.
-    pub fn carry_into(self, old: &Value, new: &mut Value) -> Vec<String> {
+    pub fn copy_into_update(self, old: &Value, new: &mut Value) -> Vec<String> {
         let mut fields = self;
         fields.found.retain(|(pointer, _)| !pointer.starts_with("/status"));
         if fields.found.is_empty() {
@@ -99,11 +99,13 @@ impl GatedFields {
 }
 
 /// Returns the pointers and values that match a path in which `*` is any list index.
-fn find(value: &Value, pattern: &str) -> Vec<(String, Value)> {
+fn find_by_pattern(value: &Value, pattern: &str) -> Vec<(String, Value)> {
     let (key, rest) = pattern.split_once('/').unwrap_or((pattern, ""));
     let mut found = Vec::new();
     let mut descend = |name: &dyn std::fmt::Display, child: &Value| {
-        found.extend(find(child, rest).into_iter().map(|(pointer, value)| (format!("/{name}{pointer}"), value)));
+        found.extend(
+            find_by_pattern(child, rest).into_iter().map(|(pointer, value)| (format!("/{name}{pointer}"), value)),
+        );
     };
     match (key, value) {
         (_, Value::Null) => {}

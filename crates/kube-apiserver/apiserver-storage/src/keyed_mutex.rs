@@ -22,7 +22,7 @@ pub struct KeyGuard<'a> {
 
 impl KeyedMutex {
     /// Returns at once if the key is uncontended. Otherwise waits for the lock.
-    pub async fn begin<'a>(&'a self, key: &'a str) -> KeyGuard<'a> {
+    pub async fn lock_if_contended<'a>(&'a self, key: &'a str) -> KeyGuard<'a> {
         let mutex = self.0.lock().get(key).and_then(Weak::upgrade);
         let held = match mutex {
             Some(mutex) => Some(mutex.lock_owned().await),
@@ -64,20 +64,20 @@ mod tests {
     #[tokio::test]
     async fn nobody_waits_for_another_object() {
         let locks = KeyedMutex::default();
-        let mut turn = locks.begin("k").await;
+        let mut turn = locks.lock_if_contended("k").await;
         assert!(turn.lock_after_conflict().await);
         for key in (0..10_000).map(|n| n.to_string()) {
-            assert!(locks.begin(&key).now_or_never().is_some(), "{key}");
+            assert!(locks.lock_if_contended(&key).now_or_never().is_some(), "{key}");
         }
     }
 
     #[tokio::test]
     async fn a_writer_keeps_the_lock_after_a_conflict() {
         let locks = KeyedMutex::default();
-        let (mut a, mut b) = (locks.begin("k").await, locks.begin("k").await);
+        let (mut a, mut b) = (locks.lock_if_contended("k").await, locks.lock_if_contended("k").await);
         assert!(a.lock_after_conflict().await);
         assert!(!a.lock_after_conflict().await);
-        let newcomer = locks.begin("k");
+        let newcomer = locks.lock_if_contended("k");
         let mut newcomer = std::pin::pin!(newcomer);
         assert!(futures::poll!(newcomer.as_mut()).is_pending());
         let mut waiting = std::pin::pin!(b.lock_after_conflict());

@@ -36,7 +36,7 @@ pub trait Listers: Send + Sync {
     /// Returns the cache of a kind, or `None` if the kind is not stored or no longer served.
     fn cache(&self, kind: &Kind) -> Option<Arc<Cache>> {
         if kind.custom.is_some() {
-            self.caches().custom(&kind.storage_path)
+            self.caches().custom_resource_cache(&kind.storage_path)
         } else {
             self.caches().get(&kind.storage_path).cloned()
         }
@@ -67,7 +67,7 @@ impl StaticListers {
     /// Panics if an object is of any other kind, or if called outside a Tokio runtime.
     pub fn new(objects: &[Value]) -> Self {
         let catalog = Arc::new(Catalog::builtin());
-        let caches = Caches::without_store(catalog.stored().collect());
+        let caches = Caches::without_store(catalog.stored_kinds().collect());
         for object in objects {
             let holds = |cache: &Arc<Cache>| {
                 object["kind"] == *cache.kind.row.kind && object["apiVersion"] == cache.kind.row.api_version()

@@ -15,7 +15,7 @@ use crate::cache::{Entry, ResourceStore};
 use crate::conversion;
 use crate::keyed_mutex::KeyGuard;
 use crate::listers::Listers;
-use crate::store::{Precondition, Readability, Store, Stored, Written};
+use crate::store::{Precondition, Readability, Store, StoredValue, Written};
 
 /// Provides access to stored objects. Custom resources may need a conversion webhook on the way in or out.
 pub trait Storage: Listers + WebhookTransport {
@@ -46,7 +46,7 @@ impl Current {
     async fn from_stored(
         api: &dyn WebhookTransport,
         kind: &Kind,
-        stored: Option<Stored>,
+        stored: Option<StoredValue>,
     ) -> Result<Option<Self>, ApiError> {
         let Some(stored) = stored else { return Ok(None) };
         let value: Value = serde_json::from_slice(&stored.value)
@@ -117,22 +117,26 @@ impl<'a> Objects<'a> {
     pub async fn current(&self, kind: &Kind, namespace: &str, name: &str) -> Result<Option<Current>, ApiError> {
         match self.resource.cached(namespace, name) {
             Some(entry) => Current::cached(self.converters, kind, &entry).await.map(Some),
-            None => self.live(kind, namespace, name).await,
+            None => self.read_from_store(kind, namespace, name).await,
         }
     }
 
     /// Reads the object that a write starts from. A dry run reads the store, because it cannot detect a stale cache.
-    pub async fn initial(
+    pub async fn read_for_write(
         &self,
         kind: &Kind,
         namespace: &str,
         name: &str,
         dry_run: bool,
     ) -> Result<Option<Current>, ApiError> {
-        if dry_run { self.live(kind, namespace, name).await } else { self.current(kind, namespace, name).await }
+        if dry_run {
+            self.read_from_store(kind, namespace, name).await
+        } else {
+            self.current(kind, namespace, name).await
+        }
     }
 
-    pub async fn live(&self, kind: &Kind, namespace: &str, name: &str) -> Result<Option<Current>, ApiError> {
+    pub async fn read_from_store(&self, kind: &Kind, namespace: &str, name: &str) -> Result<Option<Current>, ApiError> {
         let stored = Box::pin(self.resource.get(&self.key(namespace, name))).await?;
         Current::from_stored(self.converters, kind, stored).await
     }
@@ -152,7 +156,7 @@ impl<'a> Objects<'a> {
         if error.code() >= 500 {
             return Err(error);
         }
-        let live = self.live(kind, namespace, name).await?;
+        let live = self.read_from_store(kind, namespace, name).await?;
         if live.as_ref().is_some_and(|live| live.revision == old.revision) { Err(error) } else { Ok(live) }
     }
 
@@ -169,7 +173,7 @@ impl<'a> Objects<'a> {
             Some(lock) => lock.lock_after_conflict().await,
             None => false,
         };
-        if waited { self.live(kind, namespace, name).await } else { Ok(newer) }
+        if waited { self.read_from_store(kind, namespace, name).await } else { Ok(newer) }
     }
 
     /// Returns a custom resource as it would be read back in its storage version, or `None` if it needs no conversion.
@@ -191,32 +195,32 @@ impl<'a> Objects<'a> {
     }
 
     /// Returns whether the store has exactly these bytes at `revision`, encrypted with the current key.
-    pub async fn is_stored(&self, encoded: &Encoded, revision: u64) -> Result<bool, ApiError> {
+    pub async fn is_stored(&self, encoded: &EncodedObject, revision: u64) -> Result<bool, ApiError> {
         let stored = Box::pin(self.resource.get(&encoded.key)).await?;
         Ok(stored
             .is_some_and(|stored| stored.revision == revision && !stored.is_stale && stored.value == encoded.bytes))
     }
 
     /// Converts an object to its storage version and checks its size and depth.
-    pub async fn encode(&self, kind: &Kind, object: &Value) -> Result<Encoded, ApiError> {
+    pub async fn encode(&self, kind: &Kind, object: &Value) -> Result<EncodedObject, ApiError> {
         let converted = self.to_store(kind, object).await?;
         let object = converted.as_ref().unwrap_or(object);
         if !is_within_depth(object, MAX_DEPTH) {
             return Err(ApiError::bad_request(format!("the object is nested more than {MAX_DEPTH} levels deep")));
         }
-        let (bytes, dropped_managed_fields) = encoded(object)?;
-        Ok(Encoded { key: self.key(meta::namespace(object), meta::name(object)), bytes, dropped_managed_fields })
+        let (bytes, dropped_managed_fields) = encode_within_limit(object)?;
+        Ok(EncodedObject { key: self.key(meta::namespace(object), meta::name(object)), bytes, dropped_managed_fields })
     }
 
     /// Writes an object if the precondition holds, and returns it as it is served.
     pub async fn write(
         &self,
         kind: &Kind,
-        encoded: &Encoded,
+        encoded: &EncodedObject,
         precondition: Precondition<'_>,
         dry_run: bool,
     ) -> Result<Swapped, ApiError> {
-        let Encoded { key, bytes, .. } = encoded;
+        let EncodedObject { key, bytes, .. } = encoded;
         let defaulted = with_storage_defaults(kind, bytes);
         let served = defaulted.as_deref().unwrap_or(bytes);
         if dry_run {
@@ -227,7 +231,7 @@ impl<'a> Objects<'a> {
                 object::with_revision(served, precondition.at)
             }));
         }
-        self.outcome(kind, served, self.put(kind, key, bytes, precondition).await?).await
+        self.to_swap_outcome(kind, served, self.put(kind, key, bytes, precondition).await?).await
     }
 
     /// Writes encoded bytes under a key if the precondition holds.
@@ -249,13 +253,13 @@ impl<'a> Objects<'a> {
     /// Finishes a write that changes nothing, after checking that a cached `old` is still current.
     pub async fn finish_noop(&self, kind: &Kind, old: &Current) -> Result<Swapped, ApiError> {
         if !old.live {
-            let live = self.live(kind, meta::namespace(&old.value), meta::name(&old.value)).await?;
+            let live = self.read_from_store(kind, meta::namespace(&old.value), meta::name(&old.value)).await?;
             // The cache does not record which key an object is encrypted with.
             if live.as_ref().is_none_or(|live| live.revision != old.revision || live.is_outdated && !old.is_outdated) {
                 return Ok(Swapped::Conflict(live));
             }
         }
-        Ok(Swapped::Done(object::served(&old.value)))
+        Ok(Swapped::Done(object::encode_served(&old.value)))
     }
 
     /// Deletes an object if it is still at revision `at`, and returns `object` as its last state.
@@ -278,7 +282,7 @@ impl<'a> Objects<'a> {
         let start = Instant::now();
         let written = self.resource.delete(key, at).await;
         self.record("delete", kind, start, &written);
-        self.outcome(kind, last, written?).await
+        self.to_swap_outcome(kind, last, written?).await
     }
 
     /// Deletes an object that cannot be decrypted or decoded. `kind` is in its storage version.
@@ -292,7 +296,7 @@ impl<'a> Objects<'a> {
         dry_run: bool,
     ) -> Result<(), ApiError> {
         let (key, resource) = (self.key(namespace, name), kind.row.group_resource());
-        let is_decodable = |stored: &Stored| {
+        let is_decodable = |stored: &StoredValue| {
             Entry::decode(kind, EventType::Added, &kind.key(namespace, name), &stored.value, stored.revision).is_ok()
         };
         let revision = match self.resource.readability(&key).await? {
@@ -304,7 +308,7 @@ impl<'a> Objects<'a> {
                 );
                 return Err(ApiError::conflict(resource, name, &why));
             }
-            Readability::Readable(Stored { revision, .. }) | Readability::Corrupt(revision) => revision,
+            Readability::Readable(StoredValue { revision, .. }) | Readability::Corrupt(revision) => revision,
             Readability::Unknown(why) => {
                 let message = format!("unsafe deletion is not allowed because the object may be intact: {why}");
                 return Err(ApiError::service_unavailable(message));
@@ -319,11 +323,11 @@ impl<'a> Objects<'a> {
         match written? {
             Written::At(_) => Ok(()),
             Written::Conflict(None) => Err(ApiError::not_found(resource, name)),
-            Written::Conflict(Some(_)) => Err(ApiError::stale(resource, name)),
+            Written::Conflict(Some(_)) => Err(ApiError::resource_version_conflict(resource, name)),
         }
     }
 
-    async fn outcome(&self, kind: &Kind, bytes: &[u8], written: Written) -> Result<Swapped, ApiError> {
+    async fn to_swap_outcome(&self, kind: &Kind, bytes: &[u8], written: Written) -> Result<Swapped, ApiError> {
         Ok(match written {
             Written::At(revision) => Swapped::Done(object::with_revision(bytes, revision)),
             Written::Conflict(stored) => Swapped::Conflict(Current::from_stored(self.converters, kind, stored).await?),
@@ -346,13 +350,13 @@ fn with_storage_defaults(kind: &Kind, stored: &[u8]) -> Option<Vec<u8>> {
 }
 
 /// An object in its stored form, which takes a fraction of the memory of the decoded one.
-pub struct Encoded {
+pub struct EncodedObject {
     key: String,
     bytes: Vec<u8>,
     dropped_managed_fields: bool,
 }
 
-impl Encoded {
+impl EncodedObject {
     /// Returns the object's JSON, which has no resourceVersion.
     pub fn json(&self) -> &[u8] {
         &self.bytes
@@ -374,7 +378,7 @@ pub const MAX_OBJECT_BYTES: usize = (3 << 20) / 2 - 1024;
 
 /// Encodes an object for the store, and returns whether its `managedFields` were dropped to make it fit.
 /// They are never dropped if a manager has used server-side apply.
-fn encoded(object: &Value) -> Result<(Vec<u8>, bool), ApiError> {
+fn encode_within_limit(object: &Value) -> Result<(Vec<u8>, bool), ApiError> {
     let whole = object::encode(object);
     if whole.len() <= MAX_OBJECT_BYTES {
         return Ok((whole, false));
@@ -382,7 +386,7 @@ fn encoded(object: &Value) -> Result<(Vec<u8>, bool), ApiError> {
     let mut bare = object.clone();
     match meta::metadata_mut(&mut bare).remove("managedFields") {
         Some(Value::Array(owners)) if owners.iter().all(|owner| owner["operation"] != "Apply") => {
-            Ok((encoded(&bare)?.0, true))
+            Ok((encode_within_limit(&bare)?.0, true))
         }
         _ => Err(too_large()),
     }
@@ -397,7 +401,7 @@ pub async fn current(api: &dyn Storage, kind: &Kind, namespace: &str, name: &str
     Objects::of(api, kind).current(kind, namespace, name).await
 }
 
-/// See [`Objects::read_from_store`].
+/// See [`Objects::live`].
 pub async fn live(api: &dyn Storage, kind: &Kind, namespace: &str, name: &str) -> Result<Option<Current>, ApiError> {
-    Objects::of(api, kind).live(kind, namespace, name).await
+    Objects::of(api, kind).read_from_store(kind, namespace, name).await
 }

@@ -253,7 +253,7 @@ impl Flags {
         let args = daemon::empty_flags::remove(&Self::command(), args.into_iter().map(Into::into).collect());
         let matches = Self::command().get_matches_from(args);
         let flags = Self::from_arg_matches(&matches).unwrap_or_else(|error| error.exit());
-        let named = |arg: &Arg| Some((arg.get_long()?.to_owned(), text(arg, &matches)));
+        let named = |arg: &Arg| Some((arg.get_long()?.to_owned(), flag_value_text(arg, &matches)));
         Self { texts: Self::command().get_arguments().filter_map(named).collect(), ..flags }
     }
 
@@ -263,7 +263,7 @@ impl Flags {
     /// Fails if a flag is invalid or conflicts with another, or if the admission configuration cannot be loaded.
     pub fn validate(mut self) -> anyhow::Result<Config> {
         self.peers.validate(&self.feature_gates)?;
-        let endpoint_reconciler = self.endpoint_reconciler.selected();
+        let endpoint_reconciler = self.endpoint_reconciler.reconciler();
         let features = self.feature_gates.features(self.emulation.version());
         let beta_resources = runtime_config::beta_resources(self.runtime_config.iter().map(String::as_str), features);
         let disabled_resources = runtime_config::disabled_resources(self.runtime_config.iter().map(String::as_str));
@@ -273,10 +273,10 @@ impl Flags {
             self.etcd_certfile.clone().zip(self.etcd_keyfile.clone()),
         )?;
         self.authorization.validate()?;
-        let store = self.store()?;
+        let store = self.store_config()?;
         let generic_workload = self.feature_gates.is_on(GENERIC_WORKLOAD);
         let serves_workloads = serves_workloads(&self.runtime_config, generic_workload)?;
-        let advertise = self.advertise()?;
+        let advertise = self.resolve_advertise_address()?;
         let is_endpoint = endpoint_reconciler != EndpointReconciler::None;
         let service_ranges = service_ranges(&self.service_cluster_ip_range, advertise, is_endpoint)?;
         ensure!(self.max_requests_inflight > 0, "--max-requests-inflight must be positive");
@@ -289,7 +289,7 @@ impl Flags {
         };
         let or_default = |timeout: Duration| if timeout.is_zero() { Duration::from_secs(2) } else { timeout };
         let front_proxies = self.front_proxies.clone().validate()?;
-        self.admission = self.admission.checked()?;
+        self.admission = self.admission.validated()?;
         Ok(Config {
             store,
             bind: SocketAddr::new(self.bind_address, self.secure_port),
@@ -312,7 +312,7 @@ impl Flags {
 
     /// Returns the address to advertise. Service endpoints may not be loopback addresses, so one is used only as a last
     /// resort.
-    fn advertise(&self) -> anyhow::Result<IpAddr> {
+    fn resolve_advertise_address(&self) -> anyhow::Result<IpAddr> {
         let bound = self.bind_address;
         let routed = || daemon::flags::own_address(self.service_cluster_ip_range[0].addr().is_ipv6(), None);
         match self.advertise_address {
@@ -325,7 +325,7 @@ impl Flags {
         }
     }
 
-    fn store(&self) -> anyhow::Result<store::Config> {
+    fn store_config(&self) -> anyhow::Result<store::Config> {
         let uses_tls = |server: &String| server.starts_with("https://") || server.starts_with("unixs://");
         let secure = self.etcd_servers.iter().any(uses_tls);
         for server in &self.etcd_servers {
@@ -349,7 +349,7 @@ impl Flags {
 }
 
 /// Returns a flag's value for `/flagz`. Lists are in brackets, as in upstream.
-fn text(arg: &Arg, matches: &ArgMatches) -> String {
+fn flag_value_text(arg: &Arg, matches: &ArgMatches) -> String {
     let values = matches.get_raw(arg.get_id().as_str()).into_iter().flatten();
     let text = values.map(|value| value.to_string_lossy()).collect::<Vec<_>>().join(",");
     if matches!(arg.get_action(), ArgAction::Append) { format!("[{text}]") } else { text }
@@ -373,7 +373,7 @@ fn service_ranges(given: &[IpNet], advertise: IpAddr, is_endpoint: bool) -> anyh
 }
 
 fn feature_gates(text: &str) -> Result<Gates, String> {
-    Gates::kubernetes(&text.replace("kube:", ""), &[GENERIC_WORKLOAD, peers::GATE])
+    Gates::parse_kubernetes_gates(&text.replace("kube:", ""), &[GENERIC_WORKLOAD, peers::GATE])
 }
 
 fn port_range(text: &str) -> Result<(u16, u16), String> {

@@ -18,16 +18,16 @@ pub struct Flags {
     #[arg(long, value_name = "TYPE", default_value = "lease")]
     pub endpoint_reconciler_type: Type,
     /// Number of API servers, for --endpoint-reconciler-type=master-count
-    #[arg(long, value_name = "COUNT", default_value = "1", value_parser = count)]
+    #[arg(long, value_name = "COUNT", default_value = "1", value_parser = parse_server_count)]
     pub apiserver_count: NonZeroUsize,
 }
 
-fn count(text: &str) -> Result<NonZeroUsize, String> {
+fn parse_server_count(text: &str) -> Result<NonZeroUsize, String> {
     text.parse().map_err(|_| format!("--apiserver-count should be a positive number, but value '{text}' provided"))
 }
 
 impl Flags {
-    pub fn selected(&self) -> EndpointReconciler {
+    pub fn reconciler(&self) -> EndpointReconciler {
         match self.endpoint_reconciler_type {
             Type::Lease => EndpointReconciler::Lease,
             Type::MasterCount => EndpointReconciler::MasterCount(self.apiserver_count),

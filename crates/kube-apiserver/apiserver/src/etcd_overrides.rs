@@ -14,12 +14,12 @@ const FLAG: &str = "etcd-servers-overrides";
 pub struct Flags {
     /// Comma-separated list of group/resource#url;url that keeps /events or coordination.k8s.io/leases in another etcd
     /// cluster
-    #[arg(long, value_name = "OVERRIDES", value_parser = checked)]
+    #[arg(long, value_name = "OVERRIDES", value_parser = validate_flag_text)]
     pub etcd_servers_overrides: Vec<String>,
 }
 
 /// Validates the flag but returns it unparsed, because the URL scheme of a server can depend on `--etcd-cafile`.
-fn checked(text: &str) -> Result<String, String> {
+fn validate_flag_text(text: &str) -> Result<String, String> {
     parse(text, "http").map(|_| text.to_owned())
 }
 
@@ -82,7 +82,7 @@ impl SeparateStores {
         main: &Store,
         dialer: Dialer,
     ) -> anyhow::Result<Self> {
-        let is_separate = |servers: &Vec<String>| !overlap(servers, &config.servers);
+        let is_separate = |servers: &Vec<String>| !share_a_server(servers, &config.servers);
         let mut stores = Self::default();
         if let Some(servers) = overrides.servers.events.clone().filter(is_separate) {
             let added = stores.add(store::Config { servers, ..config.clone() }, overrides, main, dialer.clone()).await;
@@ -102,7 +102,7 @@ impl SeparateStores {
         main: &Store,
         dialer: Dialer,
     ) -> anyhow::Result<usize> {
-        if let Some(known) = self.all.iter().position(|(servers, _)| overlap(servers, &config.servers)) {
+        if let Some(known) = self.all.iter().position(|(servers, _)| share_a_server(servers, &config.servers)) {
             return Ok(known);
         }
         let uses_tls =
@@ -135,8 +135,8 @@ impl SeparateStores {
             let check =
                 move || if store.is_healthy() { Ok(()) } else { Err("the Lease store is unavailable".to_owned()) };
             let name = format!("etcd-override-{index}");
-            health.group(&name, "etcd");
-            health.only(&["healthz"], &name, check.clone());
+            health.set_check_group(&name, "etcd");
+            health.add_check_to(&["healthz"], &name, check.clone());
             health.ready(&format!("etcd-override-readiness-{index}"), check);
         }
     }
@@ -153,7 +153,7 @@ impl SeparateStores {
 }
 
 /// Returns whether two server lists have a server in common, and therefore refer to the same etcd cluster.
-fn overlap(some: &[String], others: &[String]) -> bool {
+fn share_a_server(some: &[String], others: &[String]) -> bool {
     some.iter().any(|server| others.contains(server))
 }
 

@@ -14,7 +14,7 @@ const INTERVAL: Duration = Duration::from_secs(60);
 pub fn register(health: &Health) {
     let probe = Mutex::new(Probe::default());
     // A blocked writer holds the lock of stderr, so the flush waits for it.
-    health.live("log", move || probe.lock().check(Instant::now(), || drop(std::io::stderr().flush())));
+    health.add_liveness_check("log", move || probe.lock().check(Instant::now(), || drop(std::io::stderr().flush())));
 }
 
 /// The latest flush and its start time.

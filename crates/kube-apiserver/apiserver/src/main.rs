@@ -27,7 +27,7 @@ async fn serve(flags: Flags) -> anyhow::Result<()> {
     daemon::core_dump::omit_memory();
     apiserver_storage::cache::encodings::set_budget_mib(flags.watch_cache_encodings_mib);
     let config = flags.validate()?;
-    daemon::emulation::report(config.features.version());
+    daemon::emulation::set_reported_version(config.features.version());
     if config.flags.validate_only {
         return Box::pin(apiserver::validate_only::load_files(config)).await;
     }

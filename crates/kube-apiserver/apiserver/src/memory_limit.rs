@@ -36,7 +36,7 @@ impl MemoryLimit {
             }
             _ => return Ok(()),
         };
-        let used = fs::read_to_string("/proc/self/status").ok().and_then(|text| resident(&text));
+        let used = fs::read_to_string("/proc/self/status").ok().and_then(|text| resident_bytes(&text));
         if used.is_none_or(|used| used <= ceiling) {
             return Ok(());
         }
@@ -45,7 +45,7 @@ impl MemoryLimit {
 }
 
 /// Returns the resident memory in bytes. `statm` would give pages, whose size differs between kernels.
-fn resident(status: &str) -> Option<u64> {
+fn resident_bytes(status: &str) -> Option<u64> {
     let amount = status.lines().find_map(|line| line.strip_prefix("VmRSS:"))?;
     Some(amount.split_whitespace().next()?.parse::<u64>().ok()? << 10)
 }
@@ -100,6 +100,6 @@ mod tests {
             [own, "/sys/fs/cgroup/system.slice/memory.max", "/sys/fs/cgroup/memory.max"]
         );
         assert_eq!(files("3:cpu,cpuacct:/a\n2:memory:/\n"), ["/sys/fs/cgroup/memory/memory.limit_in_bytes"]);
-        assert_eq!(resident("VmHWM:\t 900 kB\nVmRSS:\t  25 kB\n"), Some(25 * 1024));
+        assert_eq!(resident_bytes("VmHWM:\t 900 kB\nVmRSS:\t  25 kB\n"), Some(25 * 1024));
     }
 }

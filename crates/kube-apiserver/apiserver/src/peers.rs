@@ -6,7 +6,7 @@ use std::path::PathBuf;
 
 use anyhow::{Context as _, ensure};
 use apiserver_extensions::aggregation::peers::{self, PeerProxy};
-use apiserver_extensions::aggregation::{Aggregated, AggregationContext};
+use apiserver_extensions::aggregation::{AggregationContext, Aggregator};
 use apiserver_model::egress::Dialer;
 use daemon::gates::Gates;
 use daemon::metrics::Metrics;
@@ -39,7 +39,7 @@ impl Flags {
 
     pub fn proxy(
         &self,
-        aggregated: &Aggregated,
+        aggregated: &Aggregator,
         dialer: Dialer,
         metrics: &Metrics,
     ) -> anyhow::Result<Option<PeerProxy>> {

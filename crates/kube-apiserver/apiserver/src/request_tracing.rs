@@ -10,7 +10,7 @@ use apiserver_model::{identity, user};
 use apiserver_request::request::Request;
 use http::{Method, StatusCode, header};
 use serde::de::IgnoredAny;
-use traces::{Caller, Provider, Span};
+use traces::{CallerTrust, Provider, Span};
 
 /// Only members of these groups can have their requests sampled on demand.
 const TRUSTED_GROUPS: [&str; 2] = [user::MASTERS, "system:monitoring"];
@@ -32,18 +32,18 @@ pub fn provider(path: &Path, dialer: &Dialer) -> anyhow::Result<Provider> {
         daemon::config::load_any(path, VERSIONS, "TracingConfiguration")?;
     let config = traces::Config { endpoint, sampling_rate_per_million };
     let resource = [("service.name", "apiserver"), ("service.instance.id", &identity::own_name())];
-    Ok(Provider::start_via(&config, &resource, &|endpoint| dialer.channel(endpoint))?)
+    Ok(Provider::start_with_connector(&config, &resource, &|endpoint| dialer.channel(endpoint))?)
 }
 
 /// Starts the span of a request, after authentication and before impersonation.
 pub fn start(provider: Option<&Provider>, request: &Request, received: Instant) -> Span {
     let Some(provider) = provider else { return Span::default() };
     let is_trusted = TRUSTED_GROUPS.iter().any(|group| request.user.in_group(group));
-    let caller = if is_trusted { Caller::Trusted } else { Caller::Untrusted };
+    let caller = if is_trusted { CallerTrust::Trusted } else { CallerTrust::Untrusted };
     let agent = request.headers.get(header::USER_AGENT).and_then(|agent| agent.to_str().ok());
     // The query is omitted, because that of an exec request contains the command line.
     provider
-        .server(&name(&request.method, &request.info), &request.headers, caller, received.elapsed())
+        .start_server_span(&name(&request.method, &request.info), &request.headers, caller, received.elapsed())
         .with("http.request.method", &request.method)
         .with("url.path", &request.info.path)
         .with("client.address", request.caller.address)

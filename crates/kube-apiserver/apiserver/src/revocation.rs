@@ -11,9 +11,9 @@ use tokio::sync::watch;
 /// The ConfigMap that maps node names to cutoff times. Certificates issued before a cutoff are revoked.
 const CONFIG_MAP: &str = "kube-system/coxswain-revoked-nodes";
 /// The key of the cutoff for kube-proxy and kube-podnet, whose certificates do not name their node.
-const DAEMONS: &str = "_daemons";
+const DAEMONS_CUTOFF_KEY: &str = "_daemons";
 /// The key that lists the public key hashes to which that cutoff does not apply.
-const KEPT_KEYS: &str = "_keptDaemonKeys";
+const EXEMPT_HASHES_KEY: &str = "_keptDaemonKeys";
 const KEY_HASH_LENGTH: usize = 32;
 const MAX_BACKDATE: SignedDuration = SignedDuration::from_mins(5);
 
@@ -31,7 +31,7 @@ impl HostCertificate {
     /// Returns `None` for the certificates of all other users.
     pub fn new(user: &str, der: &[u8]) -> Option<Self> {
         let is_daemon = matches!(user, "system:kube-proxy" | "system:kube-podnet");
-        let owner = if is_daemon { DAEMONS } else { user.strip_prefix("system:node:")? };
+        let owner = if is_daemon { DAEMONS_CUTOFF_KEY } else { user.strip_prefix("system:node:")? };
         let facts = pki::inspect::facts_of(der).ok();
         Some(Self {
             owner: owner.to_owned(),
@@ -42,24 +42,24 @@ impl HostCertificate {
 }
 
 /// Undoes the signer's backdating: a tenth of the lifetime, which is an eleventh of the validity period, at most.
-fn issued_at(facts: &pki::Facts) -> Option<Timestamp> {
+fn issued_at(facts: &pki::CertificateInfo) -> Option<Timestamp> {
     let validity = facts.not_after.duration_since(facts.not_before);
     facts.not_before.checked_add(MAX_BACKDATE.min(validity / 11)).ok()
 }
 
 #[derive(Default)]
-struct List {
+struct RevocationList {
     revision: Option<u64>,
     cutoffs: HashMap<String, Timestamp>,
     kept_keys: HashSet<String>,
 }
 
-impl List {
+impl RevocationList {
     fn parse(entry: &Entry) -> Self {
         let (mut list, object) = (Self { revision: Some(entry.revision), ..Self::default() }, entry.value());
         for (key, value) in object["data"].as_object().into_iter().flatten() {
             let text = value.as_str().unwrap_or_default().trim();
-            if key == KEPT_KEYS {
+            if key == EXEMPT_HASHES_KEY {
                 list.kept_keys = text.split_whitespace().map(str::to_owned).collect();
                 continue;
             }
@@ -81,12 +81,12 @@ impl List {
 /// Follows the ConfigMap in the watch cache.
 pub struct Revocations {
     config_maps: Arc<Cache>,
-    list: watch::Sender<List>,
+    list: watch::Sender<RevocationList>,
 }
 
 impl Revocations {
     pub fn new(config_maps: Arc<Cache>) -> Arc<Self> {
-        Arc::new(Self { config_maps, list: watch::Sender::new(List::default()) })
+        Arc::new(Self { config_maps, list: watch::Sender::new(RevocationList::default()) })
     }
 
     /// Fails with 401 if the certificate is revoked, and with 500 if the ConfigMap cannot be decrypted.
@@ -130,7 +130,7 @@ impl Revocations {
             let entry = self.config_maps.get(CONFIG_MAP);
             let has_changed = entry.as_ref().map(|entry| entry.revision) != list.revision;
             if has_changed {
-                *list = entry.as_deref().map(List::parse).unwrap_or_default();
+                *list = entry.as_deref().map(RevocationList::parse).unwrap_or_default();
             }
             has_changed
         });

@@ -18,8 +18,8 @@ fn optional_resources() -> impl Iterator<Item = Resource> {
 }
 
 /// Returns the optional beta resources whose gates are on.
-fn betas(features: Features) -> Vec<Resource> {
-    [api::resources::beta_devices(), api::resources::gated_betas(features)].concat()
+fn gated_beta_resources(features: Features) -> Vec<Resource> {
+    [api::resources::dra_beta_kinds(), api::resources::feature_gated_betas(features)].concat()
 }
 
 fn parse(entry: &str) -> anyhow::Result<(&str, bool)> {
@@ -40,7 +40,7 @@ fn resource_name(row: &Resource) -> String {
 pub fn serves_workloads(runtime_config: &[String], gate: bool) -> anyhow::Result<bool> {
     let all_gates = Gate::all().fold(Features::of(Version::LATEST), |features, gate| features.with(gate, true));
     let stable = [api::resources::all(), api::resources::gated(all_gates)].concat();
-    let (always, betas) = (Vec::from_iter(stable.iter().map(Resource::api_version)), betas(all_gates));
+    let (always, betas) = (Vec::from_iter(stable.iter().map(Resource::api_version)), gated_beta_resources(all_gates));
     let versions = BTreeSet::from_iter(betas.iter().map(Resource::api_version));
     let optional = format!("{} and {WORKLOADS}", Vec::from_iter(versions).join(", "));
     let mut entries = Vec::new();
@@ -71,7 +71,7 @@ pub fn serves_workloads(runtime_config: &[String], gate: bool) -> anyhow::Result
 /// Returns the beta resources that the flag enables.
 pub fn beta_resources<'a>(runtime_config: impl IntoIterator<Item = &'a str>, features: Features) -> Vec<Resource> {
     let entries = Vec::from_iter(runtime_config.into_iter().filter_map(|entry| parse(entry).ok()));
-    let mut rows = betas(features);
+    let mut rows = gated_beta_resources(features);
     rows.retain(|row| setting(&entries, &[&resource_name(row), &row.api_version(), "api/beta", "api/all"]));
     rows
 }

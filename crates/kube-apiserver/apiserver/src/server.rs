@@ -11,12 +11,12 @@ use apiserver_admission::resource_quota::evaluator::QuotaEvaluator;
 use apiserver_auth::authn::request_header::FrontProxies;
 use apiserver_auth::authn::service_account::Tokens;
 use apiserver_auth::authz::Authorizer;
-use apiserver_extensions::aggregation::Aggregated;
+use apiserver_extensions::aggregation::Aggregator;
 use apiserver_history::recorder::Recorder;
 use apiserver_model::catalog::Catalog;
 use apiserver_model::egress::{Dialer, Network};
 use apiserver_model::webhook::Clients;
-use apiserver_request::flow_control::{Flow, SeatLimits};
+use apiserver_request::flow_control::{FlowController, SeatLimits};
 use apiserver_rest::bootstrap::control_plane;
 use apiserver_rest::proxy::Backend;
 use apiserver_rest::write::allocation::{ServiceAllocator, cluster_ips};
@@ -74,12 +74,12 @@ impl Server {
     /// Fails if a file that the configuration names cannot be loaded.
     pub async fn new(mut config: Config, shutdown_requested: CancellationToken) -> anyhow::Result<Self> {
         apiserver_auth::authn::jwt_provider::install();
-        let stop = daemon::shutdown::after(config.flags.shutdown_delay_duration, &shutdown_requested);
+        let stop = daemon::shutdown::delayed_token(config.flags.shutdown_delay_duration, &shutdown_requested);
         let mut clients = ClientTrust::load(&config.flags.client_ca_file).context("failed to load --client-ca-file")?;
         if let Some(rules) = &config.front_proxies {
             clients = clients.with_front_proxy(&rules.ca).context("failed to load --requestheader-client-ca-file")?;
         }
-        let service = cluster_ips::bounds(config.service_ranges[0]).map(|(first, _)| first);
+        let service = cluster_ips::usable_bounds(config.service_ranges[0]).map(|(first, _)| first);
         let addresses = Vec::from_iter(service.into_iter().chain([config.advertise]));
         let health = Health::new();
         let tls = config.flags.tls.build(&clients, &addresses, &health).context("failed to set up TLS serving")?;
@@ -87,11 +87,11 @@ impl Server {
         let identity = identity.context("failed to load --proxy-client-cert-file and --proxy-client-key-file")?;
         let front_proxies = config.front_proxies.clone().map(FrontProxies::load).transpose();
         let front_proxies = front_proxies.context("failed to load --requestheader-client-ca-file")?;
-        let optional = if config.serves_workloads { api::resources::workloads() } else { Vec::new() };
+        let optional = if config.serves_workloads { api::resources::workload_alpha_kinds() } else { Vec::new() };
         let (features, beta) = (config.features, config.beta_resources.clone());
         let rows =
             [api::resources::all_in(features.version()), api::resources::gated(features), optional, beta].concat();
-        let catalog = Arc::new(Catalog::new(api::table::Table::new(rows), features).without(|row| {
+        let catalog = Arc::new(Catalog::new(api::table::Table::new(rows), features).without_disabled(|row| {
             config
                 .disabled_resources
                 .iter()
@@ -108,7 +108,7 @@ impl Server {
             SeparateStores::connect(&config.etcd_overrides, &config.store, &store, egress.dialer(Network::Etcd))
                 .await?;
         let (leases, events) = (separate_stores.leases(), separate_stores.events());
-        let (caches, revisions) = Caches::new(catalog.stored().collect(), store.clone(), leases, events);
+        let (caches, revisions) = Caches::new(catalog.stored_kinds().collect(), store.clone(), leases, events);
         let tokens = Box::pin(Tokens::connect(&mut config.flags.accounts, caches.clone(), health.metrics())).await;
         let tokens = Arc::new(tokens.context("failed to load the ServiceAccount keys")?);
         let authorizer = Authorizer::new(&caches, &config.flags.authorization, health.metrics(), control_plane.clone())
@@ -132,13 +132,14 @@ impl Server {
         let revocations = Revocations::new(config_maps.clone());
         tasks.spawn(revocations.clone().run());
         // The feed ignores `stop`, because draining requests need the caches until the end.
-        tasks.spawn(caches.clone().feed(store.clone()));
+        tasks.spawn(caches.clone().run_feeds(store.clone()));
         tasks.spawn(store::run_compactor(store.clone(), config.flags.etcd_compaction_interval, stop.clone()));
         for (servers, store) in separate_stores.all() {
             tasks.spawn(store::run_compactor(store.clone(), config.flags.etcd_compaction_interval, stop.clone()));
             tasks.spawn(store.clone().monitor(servers.join(";"), config.etcd_check_timeout));
         }
-        let flow = Flow::new(config.flags.max_requests_inflight + config.flags.max_mutating_requests_inflight);
+        let flow =
+            FlowController::new(config.flags.max_requests_inflight + config.flags.max_mutating_requests_inflight);
         health.metrics().register(|all| all.register_collector(Box::new(SeatLimits(Arc::downgrade(&flow)))));
         let auditor =
             config.flags.audit.build(health.metrics(), &control_plane).context("failed to set up audit logging")?;
@@ -147,7 +148,7 @@ impl Server {
         let tracer =
             config.flags.tracing_config_file.as_ref().map(|file| request_tracing::provider(file, &control_plane));
         let tracer = tracer.transpose().context("failed to load --tracing-config-file")?;
-        let aggregated = Aggregated::new(identity);
+        let aggregated = Aggregator::new(identity);
         let peers = config.flags.peers.proxy(&aggregated, control_plane, health.metrics())?;
         let api = Arc::new_cyclic(|this| Api {
             this: this.clone(),
@@ -210,7 +211,7 @@ impl Server {
         };
         let leases = api.leases();
         let served = tokio::select! {
-            Err(reason) = leases.started() => Err(anyhow::Error::msg(reason)),
+            Err(reason) = leases.wait_until_loaded() => Err(anyhow::Error::msg(reason)),
             Err(error) = crate::runtime_config::check_disabled_are_empty(&*api) => Err(error),
             (served, ()) = async { tokio::join!(serving, control_plane::remove_own_endpoint(&*api, &api.shutdown_requested)) } => served,
             Some(panic) = first_panic(&mut self.tasks) => Err(panic).context("an API server background task panicked"),
@@ -263,7 +264,7 @@ fn backend(flags: &Flags, dialer: Dialer) -> Result<Backend, tls::Error> {
 
 fn register_health_checks(api: &Arc<Api>, started: &Arc<Checks>) {
     let known = started.clone();
-    api.health.live("etcd", move || known.store.lock().clone().map_or(Ok(()), Err));
+    api.health.add_liveness_check("etcd", move || known.store.lock().clone().map_or(Ok(()), Err));
     let known = started.clone();
     api.health.ready("etcd-readiness", move || known.store.lock().clone().map_or(Ok(()), Err));
     started.startup.register(&api.health, api.config.flags.livez_grace_period);
@@ -294,16 +295,16 @@ async fn watch_store(api: Arc<Api>, started: Arc<Checks>) {
     tokio::select! {
         () = api.stop.cancelled() => {}
         never = probe_forever(probe, &started.store) => match never {},
-        never = keep_fresh(&api.caches) => match never {},
+        never = check_cache_freshness(&api.caches) => match never {},
     }
 }
 
 /// Waits for the caches periodically. A stalled store watch is only noticed by a request that waits for it, and a
 /// server may get no such request.
-async fn keep_fresh(caches: &Caches) -> Infallible {
+async fn check_cache_freshness(caches: &Caches) -> Infallible {
     loop {
         tokio::time::sleep(FRESHNESS_CHECK_INTERVAL).await;
-        drop(caches.fresh().await);
+        drop(caches.wait_until_fresh().await);
     }
 }
 

@@ -64,12 +64,12 @@ impl Flags {
         };
         let mut all = Certificates { default: ReloadingCert::load(&cert, &key)?, named: Vec::new() };
         let default = all.default.clone();
-        health.only(&["healthz", "livez"], "loopback-serving-certificate", move || check_expiry(&default));
+        health.add_check_to(&["healthz", "livez"], "loopback-serving-certificate", move || check_expiry(&default));
         for given in &self.tls_sni_cert_key {
             all.add(given).with_context(|| format!("invalid --tls-sni-cert-key={given}"))?;
         }
         let alpn: &[&str] = if self.disable_http2_serving { &["http/1.1"] } else { &["h2", "http/1.1"] };
-        Ok(tls::server_config_under(&policy, Arc::new(all), ClientAuth::Requested(clients), alpn)?)
+        Ok(tls::server_config_with_policy(&policy, Arc::new(all), ClientAuth::Requested(clients), alpn)?)
     }
 }
 
@@ -122,7 +122,7 @@ impl Certificates {
         Ok(())
     }
 
-    fn of(&self, name: &str) -> Option<&Arc<ReloadingCert>> {
+    fn for_server_name(&self, name: &str) -> Option<&Arc<ReloadingCert>> {
         let exact = |name: &str| self.named.iter().find(|(known, _)| known == name).map(|(_, cert)| cert);
         exact(name).or_else(|| exact(&format!("*.{}", name.split_once('.')?.1)))
     }
@@ -130,6 +130,6 @@ impl Certificates {
 
 impl ResolvesServerCert for Certificates {
     fn resolve(&self, hello: ClientHello<'_>) -> Option<Arc<CertifiedKey>> {
-        hello.server_name().and_then(|name| self.of(name)).unwrap_or(&self.default).resolve(hello)
+        hello.server_name().and_then(|name| self.for_server_name(name)).unwrap_or(&self.default).resolve(hello)
     }
 }

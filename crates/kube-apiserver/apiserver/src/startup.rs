@@ -119,7 +119,7 @@ impl Startup {
             self.finish(Step::CustomResources);
             aggregation::wait_registered(&*api).await;
             self.finish(Step::LocalApiServices);
-            if api.leases().started().await.is_err() {
+            if api.leases().wait_until_loaded().await.is_err() {
                 return;
             }
             tracing::info!(port = api.config.bind.port(), "API server is ready");

@@ -17,13 +17,13 @@ use apiserver_auth::authn::Authenticator;
 use apiserver_auth::authn::service_account::Tokens;
 use apiserver_auth::authz::Authorizer;
 use apiserver_extensions::aggregation::peers::PeerProxy;
-use apiserver_extensions::aggregation::{Aggregated, AggregationContext};
+use apiserver_extensions::aggregation::{AggregationContext, Aggregator};
 use apiserver_extensions::crd::CrdContext;
 use apiserver_history::recorder::Recorder;
 use apiserver_model::catalog::{Catalog, Kind};
 use apiserver_model::webhook::{Clients, ServiceAddress, WebhookTransport};
 use apiserver_request::audit::Auditor;
-use apiserver_request::flow_control::Flow;
+use apiserver_request::flow_control::FlowController;
 use apiserver_rest::bootstrap::control_plane::{ControlPlaneContext, EndpointReconciler};
 use apiserver_rest::call::{RestContext, RestOptions};
 use apiserver_rest::proxy::Backend;
@@ -70,7 +70,7 @@ pub struct Api {
     pub tokens: Arc<Tokens>,
     pub services: ServiceAllocator,
     pub backend: Backend,
-    pub flow: Arc<Flow>,
+    pub flow: Arc<FlowController>,
     pub memory: MemoryLimit,
     pub health: Health,
     pub metrics: Metrics,
@@ -79,7 +79,7 @@ pub struct Api {
     pub dynamic_config: DynamicConfig,
     pub webhooks: Clients,
     pub quota_evaluator: QuotaEvaluator,
-    pub aggregated: Aggregated,
+    pub aggregated: Aggregator,
     pub(crate) peers: Option<PeerProxy>,
     /// Cancelled when shutdown is requested. `stop` follows after `--shutdown-delay-duration`.
     pub shutdown_requested: CancellationToken,
@@ -170,7 +170,7 @@ impl AdmissionContext for Api {
     }
 
     fn aggregated_resource(&self, kind: &schema::Gvk) -> Option<(String, bool)> {
-        let versions = self.aggregated.versions();
+        let versions = self.aggregated.routing_table();
         let state = versions.remotes().find(|it| *it.group == *kind.group && *it.version == *kind.version)?.state();
         let found = state.resources.iter().flatten().find(|it| it["responseKind"]["kind"] == *kind.kind)?;
         Some((found["resource"].as_str()?.to_owned(), found["scope"] == "Namespaced"))
@@ -277,7 +277,7 @@ impl CrdContext for Api {
 }
 
 impl AggregationContext for Api {
-    fn aggregated(&self) -> &Aggregated {
+    fn aggregated(&self) -> &Aggregator {
         &self.aggregated
     }
 
@@ -286,6 +286,6 @@ impl AggregationContext for Api {
     }
 
     fn record_unavailable(&self, name: &str, reason: &'static str) {
-        self.metrics.unavailable(name, reason);
+        self.metrics.count_unavailable_apiservice(name, reason);
     }
 }

@@ -25,7 +25,7 @@ impl Collector for StateCollector {
                 .map(|((_, store), id)| ([("storage_cluster_id", format!("etcd-{id}"))], store.is_healthy().into()));
             gauges(&mut encoder, "apiserver_storage_override_up", "1 if the etcd override responds, else 0.", up)?;
         }
-        let versions = api.aggregated.versions();
+        let versions = api.aggregated.routing_table();
         let others = versions.remotes().map(|other| ([("name", &*other.name)], (!other.state().available).into()));
         gauges(&mut encoder, "aggregator_unavailable_apiservice", "1 if the APIService is unavailable, else 0.", others)
     }

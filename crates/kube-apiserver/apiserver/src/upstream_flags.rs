@@ -2,40 +2,40 @@
 
 use clap::Arg;
 
-const ANY: &[&str] = &[];
+const ANY_VALUE: &[&str] = &[];
 const BOOLEAN: &[&str] = &["true", "false"];
 
 /// These tune Go or parts of upstream's implementation that do not exist here. Each logs one warning.
 const IGNORED: &[(&str, &[&str])] = &[
-    ("audit-log-batch-buffer-size", ANY),
-    ("audit-log-batch-max-size", ANY),
-    ("audit-log-batch-max-wait", ANY),
-    ("audit-log-batch-throttle-burst", ANY),
+    ("audit-log-batch-buffer-size", ANY_VALUE),
+    ("audit-log-batch-max-size", ANY_VALUE),
+    ("audit-log-batch-max-wait", ANY_VALUE),
+    ("audit-log-batch-throttle-burst", ANY_VALUE),
     ("audit-log-batch-throttle-enable", BOOLEAN),
-    ("audit-log-batch-throttle-qps", ANY),
-    ("audit-log-truncate-max-batch-size", ANY),
+    ("audit-log-batch-throttle-qps", ANY_VALUE),
+    ("audit-log-truncate-max-batch-size", ANY_VALUE),
     ("contention-profiling", BOOLEAN),
-    ("coordinated-leadership-lease-duration", ANY),
-    ("coordinated-leadership-renew-deadline", ANY),
-    ("coordinated-leadership-retry-period", ANY),
-    ("debug-socket-path", ANY),
-    ("default-watch-cache-size", ANY),
-    ("delete-collection-workers", ANY),
+    ("coordinated-leadership-lease-duration", ANY_VALUE),
+    ("coordinated-leadership-renew-deadline", ANY_VALUE),
+    ("coordinated-leadership-retry-period", ANY_VALUE),
+    ("debug-socket-path", ANY_VALUE),
+    ("default-watch-cache-size", ANY_VALUE),
+    ("delete-collection-workers", ANY_VALUE),
     ("enable-aggregator-routing", BOOLEAN),
-    ("etcd-count-metric-poll-period", ANY),
-    ("etcd-db-metric-poll-interval", ANY),
-    ("kubelet-read-only-port", ANY),
-    ("kubelet-timeout", ANY),
-    ("lease-reuse-duration-seconds", ANY),
+    ("etcd-count-metric-poll-period", ANY_VALUE),
+    ("etcd-db-metric-poll-interval", ANY_VALUE),
+    ("kubelet-read-only-port", ANY_VALUE),
+    ("kubelet-timeout", ANY_VALUE),
+    ("lease-reuse-duration-seconds", ANY_VALUE),
     ("permit-address-sharing", BOOLEAN),
     ("profiling", BOOLEAN),
-    ("shutdown-watch-termination-grace-period", ANY),
-    ("storage-initialization-timeout", ANY),
-    ("storage-media-type", ANY),
-    ("watch-cache-sizes", ANY),
+    ("shutdown-watch-termination-grace-period", ANY_VALUE),
+    ("storage-initialization-timeout", ANY_VALUE),
+    ("storage-media-type", ANY_VALUE),
+    ("watch-cache-sizes", ANY_VALUE),
 ];
 
-const NO_EMULATION: &str = "enable a newer API with its feature gate instead";
+const NO_EMULATION_REASON: &str = "enable a newer API with its feature gate instead";
 
 /// Each flag with its accepted values, and the reason for refusing others.
 const REFUSED: &[(&str, &[&str], &str)] = &[
@@ -44,14 +44,14 @@ const REFUSED: &[(&str, &[&str], &str)] = &[
     ("audit-log-format", &["json"], "the legacy format is not implemented"),
     ("audit-log-version", &["audit.k8s.io/v1"], "there is no other version"),
     ("audit-webhook-version", &["audit.k8s.io/v1"], "there is no other version"),
-    ("emulation-forward-compatible", &["false"], NO_EMULATION),
+    ("emulation-forward-compatible", &["false"], NO_EMULATION_REASON),
     ("enable-garbage-collector", &["true"], "deletion always honors the propagation policy"),
     ("enable-logs-handler", &["false"], "the host's /var/log is not served"),
     ("enable-priority-and-fairness", &["true"], "API Priority and Fairness cannot be disabled"),
     ("kubelet-port", &["10250"], "each kubelet's port is read from its Node"),
     ("kubernetes-service-node-port", &["0"], "the kubernetes Service is always of type ClusterIP"),
     ("max-connection-bytes-per-sec", &["0"], "streams cannot be throttled"),
-    ("runtime-config-emulation-forward-compatible", &["false"], NO_EMULATION),
+    ("runtime-config-emulation-forward-compatible", &["false"], NO_EMULATION_REASON),
     ("service-account-lookup", &["true"], "tokens of deleted ServiceAccounts and Secrets are always rejected"),
     ("storage-backend", &["etcd3"], "there is no other backend"),
 ];

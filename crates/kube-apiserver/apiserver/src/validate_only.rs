@@ -23,7 +23,7 @@ use crate::etcd_overrides::SeparateStores;
 /// Returns the error with which the server would fail to start.
 pub async fn load_files(mut config: Config) -> anyhow::Result<()> {
     apiserver_auth::authn::jwt_provider::install();
-    let (catalog, metrics) = (Catalog::of(config.features), Metrics::default());
+    let (catalog, metrics) = (Catalog::for_features(config.features), Metrics::default());
     ClientTrust::load(&config.flags.client_ca_file).context("failed to load --client-ca-file")?;
     Manifests::load(&config.flags.admission, &catalog).await?;
     let egress = config.egress(&metrics)?;
@@ -32,7 +32,7 @@ pub async fn load_files(mut config: Config) -> anyhow::Result<()> {
     let store = Store::connect(&config.store, &catalog, &metrics, Dialer::default()).await;
     let store = store.context("failed to set up etcd storage")?;
     SeparateStores::connect(&config.etcd_overrides, &config.store, &store, egress.dialer(Network::Etcd)).await?;
-    let (caches, _revisions) = Caches::new(catalog.stored().collect(), store, None, None);
+    let (caches, _revisions) = Caches::new(catalog.stored_kinds().collect(), store, None, None);
     let tokens = Box::pin(Tokens::connect(&mut config.flags.accounts, caches.clone(), &metrics)).await;
     let tokens = Arc::new(tokens.context("failed to load the ServiceAccount keys")?);
     config.flags.authentication.build(tokens, &caches, &metrics, egress).context("failed to set up authentication")?;

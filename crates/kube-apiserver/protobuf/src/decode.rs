@@ -6,9 +6,9 @@ use jiff::Timestamp;
 use schema::{Node, Object, Scalar, Shape};
 use serde_json::{Map, Value};
 
-use crate::layout::{Layout, Part};
-use crate::union::{self, Union};
-use crate::wire::{Error, Fields, Wire, varint};
+use crate::layout::{Layout, MessageField};
+use crate::union::{self, SchemaUnion};
+use crate::wire::{Error, Fields, WireValue, varint};
 
 pub(crate) const PREFIX: &[u8] = b"k8s\0";
 /// The same nesting limit as the JSON decoder's.
@@ -16,16 +16,16 @@ pub(crate) const MAX_DEPTH: usize = 128;
 
 /// The contents of the `runtime.Unknown` envelope.
 #[derive(Debug, PartialEq, Eq)]
-pub struct Unknown<'a> {
+pub struct UnknownEnvelope<'a> {
     pub api_version: &'a str,
     pub kind: &'a str,
     pub raw: &'a [u8],
 }
 
 /// Parses the `k8s\0` prefix and the `runtime.Unknown` envelope.
-pub fn envelope(bytes: &[u8]) -> Result<Unknown<'_>, Error> {
+pub fn envelope(bytes: &[u8]) -> Result<UnknownEnvelope<'_>, Error> {
     let body = bytes.strip_prefix(PREFIX).ok_or(Error::Prefix)?;
-    let mut unknown = Unknown { api_version: "", kind: "", raw: &[] };
+    let mut unknown = UnknownEnvelope { api_version: "", kind: "", raw: &[] };
     for field in Fields(body) {
         match field? {
             (1, wire) => {
@@ -46,34 +46,34 @@ pub fn envelope(bytes: &[u8]) -> Result<Unknown<'_>, Error> {
 
 /// Decodes the message `raw` with the schema `node`. The result has no `apiVersion` and `kind`.
 pub fn decode(raw: &[u8], node: &Node) -> Result<Map<String, Value>, Error> {
-    match value(node, Wire::Bytes(raw), 0)? {
+    match decode_value(node, WireValue::Bytes(raw), 0)? {
         Some(Value::Object(object)) => Ok(object),
         _ => Ok(Map::new()),
     }
 }
 
 /// Decodes one value. Returns `None` for values that JSON omits, such as Go's zero time.
-fn value(node: &Node, wire: Wire<'_>, depth: usize) -> Result<Option<Value>, Error> {
+fn decode_value(node: &Node, wire: WireValue<'_>, depth: usize) -> Result<Option<Value>, Error> {
     if depth > MAX_DEPTH {
         return Err(Error::Depth);
     }
     match &node.resolve().shape {
-        Shape::Scalar(kind) => scalar(*kind, wire),
+        Shape::Scalar(kind) => decode_scalar(*kind, wire),
         Shape::Any if union::is_empty_struct(node) => Ok(Some(Value::Object(Map::new()))),
-        Shape::Any => match Union::of(node) {
-            Some(union) => alternative(&union, wire.bytes()?, depth),
+        Shape::Any => match SchemaUnion::of(node) {
+            Some(union) => decode_union(&union, wire.bytes()?, depth),
             None => raw_json(wire.bytes()?),
         },
         Shape::Object(object) => {
             let mut out = Map::new();
-            fields(wire.bytes()?, Layout::of(node), object, &mut out, depth)?;
+            decode_fields(wire.bytes()?, Layout::of(node), object, &mut out, depth)?;
             Ok(Some(Value::Object(out)))
         }
         // A list nested in another value is wrapped in a message, as ExtraValue is.
         Shape::List(of) => {
             let mut items = Vec::new();
             for item in Fields(wire.bytes()?) {
-                items.extend(value(of, item?.1, depth + 1)?);
+                items.extend(decode_value(of, item?.1, depth + 1)?);
             }
             Ok(Some(Value::Array(items)))
         }
@@ -81,7 +81,7 @@ fn value(node: &Node, wire: Wire<'_>, depth: usize) -> Result<Option<Value>, Err
     }
 }
 
-fn fields(
+fn decode_fields(
     bytes: &[u8],
     layout: &Layout,
     object: &Object,
@@ -93,9 +93,9 @@ fn fields(
     }
     for field in Fields(bytes) {
         let (number, wire) = field?;
-        match layout.part(number) {
-            Some(Part::Member(at)) => member(&object.fields[*at], wire, out, depth)?,
-            Some(Part::Embedded(layout)) => fields(wire.bytes()?, layout, object, out, depth + 1)?,
+        match layout.field_by_number(number) {
+            Some(MessageField::Member(at)) => member(&object.fields[*at], wire, out, depth)?,
+            Some(MessageField::Embedded(layout)) => decode_fields(wire.bytes()?, layout, object, out, depth + 1)?,
             // Unknown field numbers are skipped.
             None => {}
         }
@@ -103,20 +103,20 @@ fn fields(
     Ok(())
 }
 
-fn member(field: &schema::Field, wire: Wire<'_>, out: &mut Map<String, Value>, depth: usize) -> Result<(), Error> {
+fn member(field: &schema::Field, wire: WireValue<'_>, out: &mut Map<String, Value>, depth: usize) -> Result<(), Error> {
     let name = &*field.name;
     match &field.node.resolve().shape {
         Shape::List(of) => {
             let list = out.entry(name).or_insert_with(|| Value::Array(Vec::new()));
             let Value::Array(list) = list else { return Err(Error::Mismatch) };
             match (wire, &of.resolve().shape) {
-                (Wire::Bytes(mut packed), Shape::Scalar(Scalar::Int32 | Scalar::Int64)) => {
+                (WireValue::Bytes(mut packed), Shape::Scalar(Scalar::Int32 | Scalar::Int64)) => {
                     while !packed.is_empty() {
                         list.push(varint(&mut packed)?.cast_signed().into());
                     }
                 }
                 // Empty list items are kept, as in `apiGroups: [""]`.
-                _ => list.push(element(of, wire, depth)?),
+                _ => list.push(decode_element(of, wire, depth)?),
             }
         }
         Shape::Map(of) => {
@@ -126,7 +126,7 @@ fn member(field: &schema::Field, wire: Wire<'_>, out: &mut Map<String, Value>, d
             for part in Fields(wire.bytes()?) {
                 match part? {
                     (1, wire) => key = wire.text()?,
-                    (2, wire) => found = Some(element(of, wire, depth)?),
+                    (2, wire) => found = Some(decode_element(of, wire, depth)?),
                     _ => {}
                 }
             }
@@ -135,7 +135,9 @@ fn member(field: &schema::Field, wire: Wire<'_>, out: &mut Map<String, Value>, d
         }
         _ => {
             // Go's protobuf encoder writes zero values that its JSON encoder omits.
-            if let Some(value) = value(&field.node, wire, depth + 1)?.filter(|value| !field.omits(value)) {
+            if let Some(value) =
+                decode_value(&field.node, wire, depth + 1)?.filter(|value| !field.is_omitted_by_go(value))
+            {
                 out.insert(name.to_owned(), value);
             }
         }
@@ -144,11 +146,11 @@ fn member(field: &schema::Field, wire: Wire<'_>, out: &mut Map<String, Value>, d
 }
 
 /// Decodes one value of a list or map.
-fn element(of: &Node, wire: Wire<'_>, depth: usize) -> Result<Value, Error> {
-    Ok(value(of, wire, depth + 1)?.unwrap_or(Value::Null))
+fn decode_element(of: &Node, wire: WireValue<'_>, depth: usize) -> Result<Value, Error> {
+    Ok(decode_value(of, wire, depth + 1)?.unwrap_or(Value::Null))
 }
 
-fn scalar(kind: Scalar, wire: Wire<'_>) -> Result<Option<Value>, Error> {
+fn decode_scalar(kind: Scalar, wire: WireValue<'_>) -> Result<Option<Value>, Error> {
     Ok(match kind {
         // Go accepts invalid UTF-8, and replaces it only when it writes JSON.
         Scalar::String => Some(String::from_utf8_lossy(wire.bytes()?).into()),
@@ -156,7 +158,7 @@ fn scalar(kind: Scalar, wire: Wire<'_>) -> Result<Option<Value>, Error> {
         Scalar::Boolean => Some((wire.integer()? != 0).into()),
         Scalar::Int32 | Scalar::Int64 => Some(wire.integer()?.into()),
         Scalar::Double => match wire {
-            Wire::Fixed64(bits) => serde_json::Number::from_f64(f64::from_bits(bits)).map(Value::Number),
+            WireValue::Fixed64(bits) => serde_json::Number::from_f64(f64::from_bits(bits)).map(Value::Number),
             _ => return Err(Error::Mismatch),
         },
         Scalar::IntOrString => int_or_string(wire.bytes()?)?,
@@ -164,8 +166,8 @@ fn scalar(kind: Scalar, wire: Wire<'_>) -> Result<Option<Value>, Error> {
             let first = Fields(wire.bytes()?).next().transpose()?;
             Some(first.map_or(Ok("0"), |(_, wire)| wire.text())?.into())
         }
-        Scalar::Time => time(wire.bytes()?, false)?,
-        Scalar::MicroTime => time(wire.bytes()?, true)?,
+        Scalar::Time => decode_time(wire.bytes()?, false)?,
+        Scalar::MicroTime => decode_time(wire.bytes()?, true)?,
     })
 }
 
@@ -183,7 +185,7 @@ fn int_or_string(bytes: &[u8]) -> Result<Option<Value>, Error> {
 }
 
 /// An empty message is Go's zero time: null in JSON, and left out here.
-fn time(bytes: &[u8], micro: bool) -> Result<Option<Value>, Error> {
+fn decode_time(bytes: &[u8], micro: bool) -> Result<Option<Value>, Error> {
     if bytes.is_empty() {
         return Ok(None);
     }
@@ -195,7 +197,7 @@ fn time(bytes: &[u8], micro: bool) -> Result<Option<Value>, Error> {
             _ => {}
         }
     }
-    if seconds < api::meta::FIRST_SECOND + i64::from(nanos < 0) {
+    if seconds < api::meta::MIN_RFC3339_SECOND + i64::from(nanos < 0) {
         return Err(Error::Overflow);
     }
     let nanos = i32::try_from(nanos).map_err(|_| Error::Overflow)?;
@@ -204,15 +206,15 @@ fn time(bytes: &[u8], micro: bool) -> Result<Option<Value>, Error> {
 }
 
 /// Decodes a union: the schema if it is set, otherwise the other alternative.
-fn alternative(union: &Union, bytes: &[u8], depth: usize) -> Result<Option<Value>, Error> {
+fn decode_union(union: &SchemaUnion, bytes: &[u8], depth: usize) -> Result<Option<Value>, Error> {
     let (item, mut others) = (union.other.1.element(), Vec::new());
     for field in Fields(bytes) {
         let (number, wire) = field?;
         if number == union.schema.0 {
-            return value(&union.schema.1, wire, depth + 1);
+            return decode_value(&union.schema.1, wire, depth + 1);
         }
         if number == union.other.0 {
-            others.push(element(item.unwrap_or(&union.other.1), wire, depth)?);
+            others.push(decode_element(item.unwrap_or(&union.other.1), wire, depth)?);
         }
     }
     Ok(if item.is_some() && !others.is_empty() { Some(others.into()) } else { others.pop() })
@@ -251,7 +253,7 @@ mod tests {
     fn an_envelope() {
         let unknown = [field(1, &[field(1, b"v1"), field(2, b"Pod")].concat()), field(2, b"raw")].concat();
         let bytes = [PREFIX, unknown.as_slice()].concat();
-        assert_eq!(envelope(&bytes), Ok(Unknown { api_version: "v1", kind: "Pod", raw: b"raw" }));
+        assert_eq!(envelope(&bytes), Ok(UnknownEnvelope { api_version: "v1", kind: "Pod", raw: b"raw" }));
         assert_eq!(envelope(b"{}"), Err(Error::Prefix));
     }
 
@@ -292,7 +294,7 @@ mod tests {
 
     #[test]
     fn an_empty_quantity_is_zero() {
-        assert_eq!(scalar(Scalar::Quantity, Wire::Bytes(&[])), Ok(Some(json!("0"))));
+        assert_eq!(decode_scalar(Scalar::Quantity, WireValue::Bytes(&[])), Ok(Some(json!("0"))));
     }
 
     #[test]

@@ -11,7 +11,7 @@ use serde_json::Number;
 use skim::Token;
 
 use crate::layout::Layout;
-use crate::union::{self, Union};
+use crate::union::{self, SchemaUnion};
 use crate::wire::{Error, Writer};
 
 type Skim<'a> = skim::Skim<'a, Error>;
@@ -26,16 +26,17 @@ pub fn has_message(node: &Node) -> bool {
 pub fn encode(json: &[u8], node: &Node) -> Result<Vec<u8>, Error> {
     let mut out = Writer(Vec::with_capacity(json.len()));
     if let Some(object) = node.object() {
-        members(&mut Skim::new(json), Layout::of(node), object, &mut out)?;
+        encode_members(&mut Skim::new(json), Layout::of(node), object, &mut out)?;
     }
     Ok(out.0)
 }
 
 /// Writes each member of a JSON object as its protobuf field.
-fn members(json: &mut Skim<'_>, layout: &Layout, object: &Object, out: &mut Writer) -> Result<(), Error> {
-    let (mut embedded, mut next) = (Embedded::default(), 0);
+fn encode_members(json: &mut Skim<'_>, layout: &Layout, object: &Object, out: &mut Writer) -> Result<(), Error> {
+    let (mut embedded, mut next) = (EmbeddedMessages::default(), 0);
     json.members(|json, name| {
-        let Some((at, location)) = find(object, name, next).and_then(|at| Some((at, layout.location(at)?))) else {
+        let Some((at, location)) = find_field_index(object, name, next).and_then(|at| Some((at, layout.location(at)?)))
+        else {
             return json.skip().map(drop);
         };
         next = at + 1;
@@ -48,7 +49,7 @@ fn members(json: &mut Skim<'_>, layout: &Layout, object: &Object, out: &mut Writ
 }
 
 /// Returns the index of a field. Members are usually in field order, so the search starts at `likely`.
-fn find(object: &Object, name: &[u8], likely: usize) -> Option<usize> {
+fn find_field_index(object: &Object, name: &[u8], likely: usize) -> Option<usize> {
     let (before, after) = object.fields.split_at(likely);
     let among = |fields: &[schema::Field]| fields.iter().position(|field| field.name.as_bytes() == name);
     among(after).map(|at| likely + at).or_else(|| among(before))
@@ -56,9 +57,9 @@ fn find(object: &Object, name: &[u8], likely: usize) -> Option<usize> {
 
 /// The messages of the structs that Go embeds, which are collected from members of the outer JSON object.
 #[derive(Default)]
-struct Embedded<'a>(Vec<(&'a [u32], Writer)>);
+struct EmbeddedMessages<'a>(Vec<(&'a [u32], Writer)>);
 
-impl<'a> Embedded<'a> {
+impl<'a> EmbeddedMessages<'a> {
     fn writer(&mut self, embedded_in: &'a [u32]) -> &mut Writer {
         let at = self.0.iter().position(|(path, _)| *path == embedded_in).unwrap_or_else(|| {
             self.0.push((embedded_in, Writer(Vec::with_capacity(128))));
@@ -74,16 +75,16 @@ impl<'a> Embedded<'a> {
             let around = self.0.iter_mut().rfind(|(outer, _)| path.starts_with(outer));
             let (depth, out) = around.map_or((0, &mut *out), |(outer, out)| (outer.len(), out));
             if !inner.0.is_empty() {
-                nest(&path[depth..], &inner.0, out);
+                write_nested(&path[depth..], &inner.0, out);
             }
         }
     }
 }
 
-fn nest(path: &[u32], message: &[u8], out: &mut Writer) {
+fn write_nested(path: &[u32], message: &[u8], out: &mut Writer) {
     match path {
         [] => out.0.extend_from_slice(message),
-        [number, inner @ ..] => out.message(*number, |out| nest(inner, message, out)),
+        [number, inner @ ..] => out.message(*number, |out| write_nested(inner, message, out)),
     }
 }
 
@@ -102,16 +103,16 @@ impl Field<'_> {
     fn write(self, json: &mut Skim<'_>, out: &mut Writer) -> Result<(), Error> {
         let shape = &self.node.resolve().shape;
         if matches!(shape, Shape::Any) {
-            return self.untyped(json, out);
+            return self.write_untyped(json, out);
         }
         match (json.token()?, shape) {
-            (Token::Text(text), Shape::Scalar(kind)) => self.text(*kind, &text, out),
-            (Token::Number(number), Shape::Scalar(kind)) => self.number(*kind, &number, out),
+            (Token::Text(text), Shape::Scalar(kind)) => self.write_text(*kind, &text, out),
+            (Token::Number(number), Shape::Scalar(kind)) => self.write_number(*kind, &number, out),
             (Token::Bool(yes), Shape::Scalar(Scalar::Boolean)) => out.varint_field(self.number, u64::from(yes)),
-            (Token::List, Shape::List(of)) => self.list(of, json, out)?,
-            (Token::Object, Shape::Map(of)) => self.map(of, json, out)?,
+            (Token::List, Shape::List(of)) => self.write_list(of, json, out)?,
+            (Token::Object, Shape::Map(of)) => self.write_map(of, json, out)?,
             (Token::Object, Shape::Object(object)) => {
-                out.message(self.number, |out| members(json, self.layout, object, out))?;
+                out.message(self.number, |out| encode_members(json, self.layout, object, out))?;
             }
             (Token::List | Token::Object, _) => drop(json.skip()?),
             _ => {}
@@ -119,7 +120,7 @@ impl Field<'_> {
         Ok(())
     }
 
-    fn list(self, of: &Node, json: &mut Skim<'_>, out: &mut Writer) -> Result<(), Error> {
+    fn write_list(self, of: &Node, json: &mut Skim<'_>, out: &mut Writer) -> Result<(), Error> {
         let mut all = |number: u32, out: &mut Writer| {
             json.items(|json| Field { number, node: of, is_item: true, ..self }.write(json, out))
         };
@@ -127,7 +128,7 @@ impl Field<'_> {
         if self.is_item { out.message(self.number, |out| all(1, out)) } else { all(self.number, out) }
     }
 
-    fn map(self, of: &Node, json: &mut Skim<'_>, out: &mut Writer) -> Result<(), Error> {
+    fn write_map(self, of: &Node, json: &mut Skim<'_>, out: &mut Writer) -> Result<(), Error> {
         json.members(|json, key| {
             out.message(self.number, |out| {
                 out.bytes(1, key);
@@ -137,22 +138,22 @@ impl Field<'_> {
     }
 
     /// Encodes a value without a fixed type: raw JSON, or a union of two types.
-    fn untyped(self, json: &mut Skim<'_>, out: &mut Writer) -> Result<(), Error> {
+    fn write_untyped(self, json: &mut Skim<'_>, out: &mut Writer) -> Result<(), Error> {
         let before = json.clone();
         let raw = json.skip()?;
-        match Union::of(self.node) {
+        match SchemaUnion::of(self.node) {
             _ if raw == b"null" && !self.is_item => {}
-            Some(union) => out.message(self.number, |out| alternative(&union, raw.starts_with(b"{"), before, out))?,
-            None if union::is_empty_struct(self.node) => out.length(self.number, 0),
+            Some(union) => out.message(self.number, |out| encode_union(&union, raw.starts_with(b"{"), before, out))?,
+            None if union::is_empty_struct(self.node) => out.field_header(self.number, 0),
             None => {
-                let raw = escaped(std::str::from_utf8(raw).map_err(|_| Error::Utf8)?);
+                let raw = escape_like_go(std::str::from_utf8(raw).map_err(|_| Error::Utf8)?);
                 out.message(self.number, |out| out.bytes(1, raw.as_bytes()));
             }
         }
         Ok(())
     }
 
-    fn text(self, kind: Scalar, text: &[u8], out: &mut Writer) {
+    fn write_text(self, kind: Scalar, text: &[u8], out: &mut Writer) {
         match kind {
             Scalar::String => out.bytes(self.number, text),
             Scalar::Bytes => out.bytes(self.number, &BASE64_STANDARD.decode(text).unwrap_or_default()),
@@ -170,7 +171,7 @@ impl Field<'_> {
         }
     }
 
-    fn number(self, kind: Scalar, n: &Number, out: &mut Writer) {
+    fn write_number(self, kind: Scalar, n: &Number, out: &mut Writer) {
         match kind {
             Scalar::Int32 | Scalar::Int64 => {
                 let n = n.as_i64().or_else(|| n.as_u64().map(u64::cast_signed)).unwrap_or_default();
@@ -187,7 +188,7 @@ impl Field<'_> {
     }
 }
 
-fn alternative(union: &Union, is_schema: bool, mut json: Skim<'_>, out: &mut Writer) -> Result<(), Error> {
+fn encode_union(union: &SchemaUnion, is_schema: bool, mut json: Skim<'_>, out: &mut Writer) -> Result<(), Error> {
     // A schema for `additionalProperties` also sets the `allows` flag.
     if is_schema && matches!(union.other.1.shape, Shape::Scalar(Scalar::Boolean)) {
         out.varint_field(union.other.0, 1);
@@ -197,7 +198,7 @@ fn alternative(union: &Union, is_schema: bool, mut json: Skim<'_>, out: &mut Wri
 }
 
 /// Escapes JSON as Go does. Upstream's controllers find their ControllerRevisions by comparing these bytes.
-pub fn escaped(json: &str) -> Cow<'_, str> {
+pub fn escape_like_go(json: &str) -> Cow<'_, str> {
     let mut json = Cow::from(json);
     // Without an early exit, this compiles to one pass of vector instructions.
     if !json.bytes().fold(false, |found, byte| found | matches!(byte, b'<' | b'>' | b'&' | 0xe2)) {
@@ -224,8 +225,8 @@ mod tests {
     use serde_json::{Value, json};
 
     use super::*;
-    use crate::decode::{Unknown, decode, envelope};
-    use crate::frame::wrap;
+    use crate::decode::{UnknownEnvelope, decode, envelope};
+    use crate::frame::wrap_in_envelope;
 
     /// Checks that an object survives a round trip.
     fn check((group, version, kind): (&str, &str, &str), object: &Value) {
@@ -234,8 +235,8 @@ mod tests {
         let raw = encode(object.to_string().as_bytes(), node).expect("JSON");
         assert_eq!(decode(&raw, node).map(Value::Object).as_ref(), Ok(object), "{kind}");
         let api_version = if group.is_empty() { version.to_owned() } else { format!("{group}/{version}") };
-        let bytes = wrap(&api_version, kind, &raw);
-        assert_eq!(envelope(&bytes), Ok(Unknown { api_version: &api_version, kind, raw: &raw }));
+        let bytes = wrap_in_envelope(&api_version, kind, &raw);
+        assert_eq!(envelope(&bytes), Ok(UnknownEnvelope { api_version: &api_version, kind, raw: &raw }));
     }
 
     #[test]

@@ -10,11 +10,11 @@ pub fn envelope_head(api_version: &str, kind: &str, length: usize) -> Vec<u8> {
     type_meta.bytes(2, kind.as_bytes());
     let mut out = Writer(PREFIX.to_vec());
     out.bytes(1, &type_meta.0);
-    out.length(2, length);
+    out.field_header(2, length);
     out.0
 }
 
-pub fn wrap(api_version: &str, kind: &str, raw: &[u8]) -> Vec<u8> {
+pub fn wrap_in_envelope(api_version: &str, kind: &str, raw: &[u8]) -> Vec<u8> {
     let mut out = envelope_head(api_version, kind, raw.len());
     out.extend_from_slice(raw);
     out
@@ -41,7 +41,7 @@ pub fn field(number: u32, message: &[u8]) -> Vec<u8> {
 /// Appends the tag and length of a field of `length` bytes.
 pub fn field_head(number: u32, length: usize, out: &mut Vec<u8>) {
     let mut writer = Writer(std::mem::take(out));
-    writer.length(number, length);
+    writer.field_header(number, length);
     *out = writer.0;
 }
 

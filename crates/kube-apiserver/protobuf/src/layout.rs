@@ -10,20 +10,20 @@ use crate::tags;
 #[derive(Default)]
 pub struct Layout {
     /// The fields of a message by their numbers.
-    pub parts: Vec<(u32, Part)>,
+    pub parts: Vec<(u32, MessageField)>,
     /// The location of each member of the object in the message.
-    locations: Vec<Option<Location>>,
+    locations: Vec<Option<FieldLocation>>,
 }
 
 #[derive(Clone)]
-pub struct Location {
+pub struct FieldLocation {
     /// The field numbers of the embedded structs that contain it, outermost first.
     pub embedded_in: Vec<u32>,
     pub number: u32,
     layout: OnceLock<&'static Layout>,
 }
 
-impl Location {
+impl FieldLocation {
     fn new(embedded_in: Vec<u32>, number: u32) -> Self {
         Self { embedded_in, number, layout: OnceLock::new() }
     }
@@ -34,7 +34,7 @@ impl Location {
     }
 }
 
-pub enum Part {
+pub enum MessageField {
     /// The index of a field of the object.
     Member(usize),
     /// A struct that Go embeds, whose fields belong to the outer object in JSON.
@@ -45,21 +45,22 @@ impl Layout {
     fn new(message: &str, object: &Object) -> Self {
         let part = |tag: &tags::Tag| {
             let member = object.fields.iter().position(|field| field.name.eq_ignore_ascii_case(tag.name));
-            let embedded = || (!tag.message.is_empty()).then(|| Part::Embedded(Self::new(tag.message, object)));
-            member.map(Part::Member).or_else(embedded)
+            let embedded = || (!tag.message.is_empty()).then(|| MessageField::Embedded(Self::new(tag.message, object)));
+            member.map(MessageField::Member).or_else(embedded)
         };
-        let parts: Vec<_> = tags::of(message).iter().filter_map(|(number, tag)| Some((*number, part(tag)?))).collect();
+        let parts: Vec<_> =
+            tags::fields_of(message).iter().filter_map(|(number, tag)| Some((*number, part(tag)?))).collect();
         let mut locations = vec![None; object.fields.len()];
         for (number, part) in &parts {
             match part {
-                Part::Member(at) => locations[*at] = Some(Location::new(Vec::new(), *number)),
-                Part::Embedded(layout) => {
+                MessageField::Member(at) => locations[*at] = Some(FieldLocation::new(Vec::new(), *number)),
+                MessageField::Embedded(layout) => {
                     for (at, location) in
                         layout.locations.iter().enumerate().filter_map(|(at, location)| Some((at, location.as_ref()?)))
                     {
                         let embedded_in =
                             std::iter::once(*number).chain(location.embedded_in.iter().copied()).collect();
-                        locations[at].get_or_insert(Location::new(embedded_in, location.number));
+                        locations[at].get_or_insert(FieldLocation::new(embedded_in, location.number));
                     }
                 }
             }
@@ -68,7 +69,7 @@ impl Layout {
     }
 
     /// Returns where the object's field with this index is written.
-    pub fn location(&self, at: usize) -> Option<&Location> {
+    pub fn location(&self, at: usize) -> Option<&FieldLocation> {
         self.locations[at].as_ref()
     }
 
@@ -89,7 +90,7 @@ impl Layout {
         node.element().map_or_else(|| Self::of(node), Self::of_elements)
     }
 
-    pub fn part(&self, number: u32) -> Option<&Part> {
+    pub fn field_by_number(&self, number: u32) -> Option<&MessageField> {
         self.parts.iter().find(|(n, _)| *n == number).map(|(_, part)| part)
     }
 }
@@ -99,13 +100,13 @@ fn layouts() -> &'static HashMap<&'static str, Layout> {
     LAYOUTS.get_or_init(|| {
         let layout = |definition: &'static schema::Definition| {
             let object = definition.node().object()?;
-            Some((&*definition.name, Layout::new(&message(&definition.name), object)))
+            Some((&*definition.name, Layout::new(&message_name(&definition.name), object)))
         };
         Schemas::builtin().definitions().filter_map(|definition| layout(definition)).collect()
     })
 }
 
 /// Converts a definition name such as `io.k8s.api.core.v1.Pod` to its message name, `api.core.v1.pod`.
-fn message(definition: &str) -> String {
+fn message_name(definition: &str) -> String {
     definition.trim_start_matches("io.k8s.").to_lowercase()
 }

@@ -15,9 +15,9 @@ mod tags;
 mod union;
 mod wire;
 
-pub use decode::{Unknown, decode, envelope};
-pub use encode::{encode, escaped, has_message};
-pub use frame::{envelope_head, field, field_head, watch_frame, wrap};
+pub use decode::{UnknownEnvelope, decode, envelope};
+pub use encode::{encode, escape_like_go, has_message};
+pub use frame::{envelope_head, field, field_head, watch_frame, wrap_in_envelope};
 pub use pod::encode_pod;
 pub use wire::Error;
 

@@ -51,7 +51,7 @@ pub fn encode_pod(pod: &Value) -> Vec<u8> {
 }
 
 fn write_members(message: &str, object: &Map<String, Value>, out: &mut Writer) {
-    for (number, tag) in tags::of(message).iter().filter(|(_, tag)| tag.name != "managedfields") {
+    for (number, tag) in tags::fields_of(message).iter().filter(|(_, tag)| tag.name != "managedfields") {
         if EMBEDDED.contains(&tag.name) && !tag.message.is_empty() {
             out.message(*number, |out| write_members(tag.message, object, out));
         } else if let Some((_, value)) = object.iter().find(|(name, _)| name.eq_ignore_ascii_case(tag.name)) {

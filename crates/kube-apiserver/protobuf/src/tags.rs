@@ -16,25 +16,25 @@ type Messages = HashMap<&'static str, Vec<(u32, Tag)>>;
 
 fn messages() -> &'static Messages {
     static MESSAGES: OnceLock<Messages> = OnceLock::new();
-    MESSAGES.get_or_init(|| TAGS.lines().filter_map(message).collect())
+    MESSAGES.get_or_init(|| TAGS.lines().filter_map(parse_message_line).collect())
 }
 
-fn message(line: &'static str) -> Option<(&'static str, Vec<(u32, Tag)>)> {
+fn parse_message_line(line: &'static str) -> Option<(&'static str, Vec<(u32, Tag)>)> {
     let (name, fields) = line.split_once(' ')?;
-    Some((name, fields.split(' ').filter_map(field).collect()))
+    Some((name, fields.split(' ').filter_map(parse_field_tag).collect()))
 }
 
-fn field(text: &'static str) -> Option<(u32, Tag)> {
+fn parse_field_tag(text: &'static str) -> Option<(u32, Tag)> {
     let (number, rest) = text.split_once(':')?;
     let (name, message) = rest.split_once('>').unwrap_or((rest, ""));
     Some((number.parse().ok()?, Tag { name, message }))
 }
 
 /// Returns the fields of a message. Its name is the OpenAPI definition name in lower case, without `io.k8s.`.
-pub fn of(message: &str) -> &'static [(u32, Tag)] {
+pub fn fields_of(message: &str) -> &'static [(u32, Tag)] {
     // The served beta versions use the field numbers of v1.
     if let Some((group, name)) = message.split_once(".v1beta2.").or_else(|| message.split_once(".v1beta1.")) {
-        return of(&format!("{group}.v1.{name}"));
+        return fields_of(&format!("{group}.v1.{name}"));
     }
     messages().get(message).map_or(&[], Vec::as_slice)
 }
@@ -76,7 +76,9 @@ mod tests {
             let Some(object) = definition.node().object() else { continue };
             let message = definition.name.trim_start_matches("io.k8s.").to_lowercase();
             let known = |tag: &Tag| object.fields.iter().any(|f| f.name.eq_ignore_ascii_case(tag.name));
-            found.extend(of(&message).iter().filter(|(_, t)| !t.message.is_empty() && !known(t)).map(|(_, t)| t.name));
+            found.extend(
+                fields_of(&message).iter().filter(|(_, t)| !t.message.is_empty() && !known(t)).map(|(_, t)| t.name),
+            );
         }
         found.sort_unstable();
         found.dedup();
@@ -119,6 +121,6 @@ mod tests {
         let embedded =
             |tag: &Tag| !tag.message.is_empty() && !object.fields.iter().any(|f| f.name.eq_ignore_ascii_case(tag.name));
         let inner = |tag: &Tag| if embedded(tag) { with_embedded(tag.message, object) } else { Vec::new() };
-        of(message).iter().flat_map(|(_, tag)| std::iter::once(tag.name).chain(inner(tag))).collect()
+        fields_of(message).iter().flat_map(|(_, tag)| std::iter::once(tag.name).chain(inner(tag))).collect()
     }
 }

@@ -6,12 +6,12 @@ use schema::{Node, Scalar, Schemas, Shape};
 const SCHEMA: &str = "io.k8s.apiextensions-apiserver.pkg.apis.apiextensions.v1.JSONSchemaProps";
 
 /// The protobuf field number and the type of each alternative.
-pub struct Union {
+pub struct SchemaUnion {
     pub schema: (u32, Node),
     pub other: (u32, Node),
 }
 
-impl Union {
+impl SchemaUnion {
     pub fn of(node: &Node) -> Option<Self> {
         let or = node.definition()?.name.strip_prefix(SCHEMA)?;
         let node = |shape| Node { shape, description: None };

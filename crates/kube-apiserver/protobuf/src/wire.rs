@@ -30,14 +30,14 @@ impl From<skim::Error> for Error {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Wire<'a> {
+pub enum WireValue<'a> {
     Varint(u64),
     Fixed64(u64),
     Bytes(&'a [u8]),
     Fixed32(u32),
 }
 
-impl<'a> Wire<'a> {
+impl<'a> WireValue<'a> {
     pub fn bytes(self) -> Result<&'a [u8], Error> {
         if let Self::Bytes(bytes) = self { Ok(bytes) } else { Err(Error::Mismatch) }
     }
@@ -56,7 +56,7 @@ impl<'a> Wire<'a> {
 pub struct Fields<'a>(pub &'a [u8]);
 
 impl<'a> Iterator for Fields<'a> {
-    type Item = Result<(u32, Wire<'a>), Error>;
+    type Item = Result<(u32, WireValue<'a>), Error>;
 
     fn next(&mut self) -> Option<Self::Item> {
         if self.0.is_empty() {
@@ -71,17 +71,17 @@ impl<'a> Iterator for Fields<'a> {
 }
 
 impl<'a> Fields<'a> {
-    fn field(&mut self) -> Result<(u32, Wire<'a>), Error> {
+    fn field(&mut self) -> Result<(u32, WireValue<'a>), Error> {
         let key = varint(&mut self.0)?;
         let number = u32::try_from(key >> 3).map_err(|_| Error::Overflow)?;
         let wire = match (key & 7) as u8 {
-            0 => Wire::Varint(varint(&mut self.0)?),
-            1 => Wire::Fixed64(u64::from_le_bytes(self.array()?)),
+            0 => WireValue::Varint(varint(&mut self.0)?),
+            1 => WireValue::Fixed64(u64::from_le_bytes(self.array()?)),
             2 => {
                 let length = usize::try_from(varint(&mut self.0)?).map_err(|_| Error::Overflow)?;
-                Wire::Bytes(self.take(length)?)
+                WireValue::Bytes(self.take(length)?)
             }
-            5 => Wire::Fixed32(u32::from_le_bytes(self.array()?)),
+            5 => WireValue::Fixed32(u32::from_le_bytes(self.array()?)),
             other => return Err(Error::WireType(other)),
         };
         Ok((number, wire))
@@ -126,19 +126,19 @@ impl Writer {
     }
 
     /// Writes the tag and length of a field of `length` bytes.
-    pub fn length(&mut self, number: u32, length: usize) {
+    pub fn field_header(&mut self, number: u32, length: usize) {
         self.key(number, 2);
         self.varint(length as u64);
     }
 
     pub fn bytes(&mut self, number: u32, bytes: &[u8]) {
-        self.length(number, bytes.len());
+        self.field_header(number, bytes.len());
         self.0.extend_from_slice(bytes);
     }
 
     /// Writes a nested message as a field, directly into this buffer.
     pub fn message<T>(&mut self, number: u32, write: impl FnOnce(&mut Self) -> T) -> T {
-        self.length(number, 0);
+        self.field_header(number, 0);
         let begin = self.0.len();
         let written = write(self);
         let length = self.0.len() - begin;
@@ -173,7 +173,7 @@ pub(crate) fn varint(bytes: &mut &[u8]) -> Result<u64, Error> {
 mod tests {
     use super::*;
 
-    fn check(bytes: &[u8], expected: Result<Vec<(u32, Wire<'_>)>, Error>) {
+    fn check(bytes: &[u8], expected: Result<Vec<(u32, WireValue<'_>)>, Error>) {
         assert_eq!(Fields(bytes).collect::<Result<Vec<_>, _>>(), expected, "{bytes:?}");
     }
 
@@ -191,8 +191,8 @@ mod tests {
     #[test]
     fn fields() {
         check(&[], Ok(vec![]));
-        check(&[0x08, 0x96, 0x01], Ok(vec![(1, Wire::Varint(150))]));
-        check(&[0x12, 2, b'h', b'i', 0x18, 0], Ok(vec![(2, Wire::Bytes(b"hi")), (3, Wire::Varint(0))]));
+        check(&[0x08, 0x96, 0x01], Ok(vec![(1, WireValue::Varint(150))]));
+        check(&[0x12, 2, b'h', b'i', 0x18, 0], Ok(vec![(2, WireValue::Bytes(b"hi")), (3, WireValue::Varint(0))]));
         check(&[0x12, 5, b'h'], Err(Error::Truncated));
         check(&[0x08], Err(Error::Truncated));
         check(&[0x0b], Err(Error::WireType(3)));

@@ -56,7 +56,7 @@ impl Amounts {
     }
 
     /// Sets each amount to the larger of the two.
-    pub fn raise(&mut self, other: &Self) {
+    pub fn max_with(&mut self, other: &Self) {
         for (name, amount) in other.iter() {
             let held = self.0.entry(name.to_owned()).or_insert(amount);
             *held = (*held).max(amount);
@@ -102,7 +102,7 @@ mod tests {
         let mut held = amounts(&[("cpu", "1"), ("memory", "1Gi")]);
         held.add(&amounts(&[("cpu", "500m"), ("pods", "1")]));
         assert_eq!(held.to_string(), "cpu=1500m,memory=1Gi,pods=1");
-        held.raise(&amounts(&[("cpu", "1"), ("pods", "3")]));
+        held.max_with(&amounts(&[("cpu", "1"), ("pods", "3")]));
         assert_eq!(held.to_string(), "cpu=1500m,memory=1Gi,pods=3");
         held.subtract(&amounts(&[("cpu", "2"), ("pods", "1"), ("secrets", "1")]));
         assert_eq!(held.to_string(), "cpu=0,memory=1Gi,pods=2");

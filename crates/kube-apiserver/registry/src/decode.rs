@@ -22,29 +22,29 @@ const CONDITION: &str = "Condition";
 const TRANSITION_TIME: &str = "lastTransitionTime";
 /// The only kind that is nested in another, a StatefulSet. Its Rust type requires its own `apiVersion` and `kind`, but
 /// Go does not.
-const CLAIM: &str = "PersistentVolumeClaim";
+const PVC_KIND: &str = "PersistentVolumeClaim";
 static GO_ZERO_TIME: LazyLock<Value> = LazyLock::new(|| "0001-01-01T00:00:00Z".into());
 
 #[inline(never)]
 pub fn from_value<T: DeserializeOwned>(value: &Value) -> Result<T, Error> {
-    T::deserialize(Typed(value, Part::Any))
+    T::deserialize(GoCompatDeserializer(value, Part::Any))
 }
 
 /// Decodes an object without `managedFields`, which make up a third of it and which no strategy reads.
 #[inline(never)]
 pub fn without_managed_fields<T: DeserializeOwned>(object: &Value) -> Result<T, Error> {
-    T::deserialize(Typed(object, Part::Object))
+    T::deserialize(GoCompatDeserializer(object, Part::Object))
 }
 
 /// Like [`without_managed_fields`], and also without the spec.
 pub(crate) fn without_spec<T: DeserializeOwned>(object: &Value) -> Result<T, Error> {
-    T::deserialize(Typed(object, Part::WithoutSpec))
+    T::deserialize(GoCompatDeserializer(object, Part::WithoutSpec))
 }
 
 /// Like [`without_managed_fields`], for the metadata alone.
 #[inline(never)]
 pub fn metadata_without_managed_fields<T: DeserializeOwned>(metadata: &Value) -> Result<T, Error> {
-    T::deserialize(Typed(metadata, Part::Metadata))
+    T::deserialize(GoCompatDeserializer(metadata, Part::Metadata))
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -57,10 +57,10 @@ enum Part {
 }
 
 /// A deserializer of a value, which also wraps all nested values.
-struct Typed<'a>(&'a Value, Part);
+struct GoCompatDeserializer<'a>(&'a Value, Part);
 
 /// Returns the canonical form of a quantity, or upstream's error.
-fn canonical(value: &Value) -> Result<String, Error> {
+fn canonical_quantity(value: &Value) -> Result<String, Error> {
     let text = match value {
         Value::String(text) => text.clone(),
         Value::Number(number) => number.to_string(),
@@ -69,7 +69,7 @@ fn canonical(value: &Value) -> Result<String, Error> {
     text.parse::<Quantity>().map(|q| q.to_string()).map_err(Error::custom)
 }
 
-impl<'de> Deserializer<'de> for Typed<'de> {
+impl<'de> Deserializer<'de> for GoCompatDeserializer<'de> {
     type Error = Error;
 
     fn deserialize_any<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Error> {
@@ -104,14 +104,16 @@ impl<'de> Deserializer<'de> for Typed<'de> {
                 let fallback = Some((TRANSITION_TIME, &*GO_ZERO_TIME));
                 visitor.visit_map(Fields { fields: fields.iter(), value: None, of: self.1, fallback })
             }
-            _ if name == CLAIM && self.1 == Part::Any => Typed(self.0, Part::Claim).deserialize_any(visitor),
+            _ if name == PVC_KIND && self.1 == Part::Any => {
+                GoCompatDeserializer(self.0, Part::Claim).deserialize_any(visitor)
+            }
             _ => self.deserialize_any(visitor),
         }
     }
 
     fn deserialize_newtype_struct<V: Visitor<'de>>(self, name: &'static str, visitor: V) -> Result<V::Value, Error> {
         if name == QUANTITY {
-            return visitor.visit_newtype_struct(StringDeserializer::<Error>::new(canonical(self.0)?));
+            return visitor.visit_newtype_struct(StringDeserializer::<Error>::new(canonical_quantity(self.0)?));
         }
         visitor.visit_newtype_struct(self)
     }
@@ -128,7 +130,7 @@ impl<'de> SeqAccess<'de> for Items<'de> {
     type Error = Error;
 
     fn next_element_seed<T: DeserializeSeed<'de>>(&mut self, seed: T) -> Result<Option<T::Value>, Error> {
-        self.0.next().map(|value| seed.deserialize(Typed(value, Part::Any))).transpose()
+        self.0.next().map(|value| seed.deserialize(GoCompatDeserializer(value, Part::Any))).transpose()
     }
 
     fn size_hint(&self) -> Option<usize> {
@@ -168,7 +170,7 @@ impl<'de> MapAccess<'de> for Fields<'de> {
 
     fn next_value_seed<V: DeserializeSeed<'de>>(&mut self, seed: V) -> Result<V::Value, Error> {
         let (value, part) = self.value.take().expect("serde asks for a value after its key");
-        seed.deserialize(Typed(value, part))
+        seed.deserialize(GoCompatDeserializer(value, part))
     }
 }
 

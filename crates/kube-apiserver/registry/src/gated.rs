@@ -8,13 +8,13 @@ use serde_json::{Error, Value};
 use crate::strategy::{Checked, Context, Decoded, Erased, Flags};
 use crate::{pod_level_resources, versioned};
 
-pub(crate) struct Gated {
+pub(crate) struct GatedStrategy {
     features: Features,
     kind: &'static str,
     rules: &'static dyn Erased,
 }
 
-impl Gated {
+impl GatedStrategy {
     pub const fn new(features: Features, kind: &'static str, rules: &'static dyn Erased) -> Self {
         Self { features, kind, rules }
     }
@@ -24,7 +24,7 @@ impl Gated {
     }
 
     /// Restores the pod fields that older clients drop. Returns whether it restored any.
-    fn keep_omitted(&self, new: &mut Value, old: &Value, ctx: &Context) -> bool {
+    fn restore_omitted_pod_fields(&self, new: &mut Value, old: &Value, ctx: &Context) -> bool {
         if ctx.status {
             self.kind == "Pod" && versioned::keep_claim_statuses(self.features, new, old)
         } else {
@@ -45,10 +45,10 @@ impl Gated {
 
 // Forward every method. The trait's default implementation would silently skip the kind's rules.
 #[deny(clippy::missing_trait_methods)]
-impl Erased for Gated {
+impl Erased for GatedStrategy {
     fn fill_defaults(&self, object: &mut Value, decoded: &mut Decoded) -> Result<(), Error> {
         let found = fields::find(self.kind, object);
-        found.iter().filter(|field| !self.features.is_named_on(field.gate)).for_each(|field| field.remove(object));
+        found.iter().filter(|field| !self.features.is_on_by_name(field.gate)).for_each(|field| field.remove(object));
         let sent = self.defers_pod_level_defaults().then(|| object["spec"].get("resources").cloned()).flatten();
         self.rules.fill_defaults(object, decoded)?;
         if let Some(sent) = sent {
@@ -66,7 +66,7 @@ impl Erased for Gated {
     }
 
     fn prepare_update(&self, new: &mut Value, old: &Value, ctx: &Context, decoded: &mut Decoded) -> Result<(), Error> {
-        if self.keep_omitted(new, old, ctx) {
+        if self.restore_omitted_pod_fields(new, old, ctx) {
             decoded.forget_new();
         }
         self.rules.prepare_update(new, old, ctx, decoded)?;

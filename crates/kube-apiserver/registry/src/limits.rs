@@ -4,7 +4,7 @@ use api::quantity::Quantity;
 use k8s_openapi::api::core::v1::{Container, LimitRange, LimitRangeItem, PersistentVolumeClaim, Pod};
 
 use crate::amounts::{Amounts, ResourceList};
-use crate::pod_amounts::{self, Count, PodAmounts};
+use crate::pod_amounts::{self, CountingMode, PodAmounts};
 
 /// The annotation that records the defaults that a pod was given.
 const ANNOTATION: &str = "kubernetes.io/limit-ranger";
@@ -17,13 +17,13 @@ const MAX_VIOLATIONS: usize = 1000;
 /// Sets the requests and limits that containers omit. Returns whether the pod changed.
 pub fn default(ranges: &[LimitRange], pod: &mut Pod) -> Result<bool, String> {
     let mut bytes_left = MAX_ANNOTATION_BYTES;
-    ranges.iter().try_fold(false, |changed, range| Ok(default_by(range, pod, &mut bytes_left)? || changed))
+    ranges.iter().try_fold(false, |changed, range| Ok(apply_range_defaults(range, pod, &mut bytes_left)? || changed))
 }
 
-fn default_by(range: &LimitRange, pod: &mut Pod, bytes_left: &mut usize) -> Result<bool, String> {
+fn apply_range_defaults(range: &LimitRange, pod: &mut Pod, bytes_left: &mut usize) -> Result<bool, String> {
     let mut given = Vec::new();
     let (mut requests, mut limits) = (ResourceList::new(), ResourceList::new());
-    for item in items(range, "Container") {
+    for item in items_of_type(range, "Container") {
         requests.extend(item.default_request.clone().unwrap_or_default());
         limits.extend(item.default.clone().unwrap_or_default());
     }
@@ -73,20 +73,20 @@ fn default_container(
 /// Checks a pod, and reports all violations in one message.
 pub fn check_pod(range: &LimitRange, pod: &Pod) -> Result<(), String> {
     let mut violations = Vec::new();
-    for item in items(range, "Container") {
+    for item in items_of_type(range, "Container") {
         let spec = pod.spec.as_ref();
         let containers = spec.into_iter().flat_map(|s| s.containers.iter().chain(s.init_containers.iter().flatten()));
         for container in containers {
             check_item(item, &pod_amounts::of_requirements(container.resources.as_ref()), &mut violations);
             if violations.len() >= MAX_VIOLATIONS {
-                return aggregate(&violations);
+                return aggregate_violations(&violations);
             }
         }
     }
-    for item in items(range, "Pod") {
-        check_item(item, &pod_amounts::of(pod, Count::Asked), &mut violations);
+    for item in items_of_type(range, "Pod") {
+        check_item(item, &pod_amounts::pod_totals(pod, CountingMode::Asked), &mut violations);
     }
-    aggregate(&violations)
+    aggregate_violations(&violations)
 }
 
 /// Checks a PVC, which has only requests.
@@ -95,7 +95,7 @@ pub fn check_claim(range: &LimitRange, claim: &PersistentVolumeClaim) -> Result<
     let resources = claim.spec.as_ref().and_then(|s| s.resources.as_ref());
     let requests = Amounts::of(resources.and_then(|r| r.requests.as_ref()));
     let amounts = PodAmounts { requests, limits: Amounts::default() };
-    for item in items(range, "PersistentVolumeClaim") {
+    for item in items_of_type(range, "PersistentVolumeClaim") {
         violations
             .extend(Amounts::of(item.min.as_ref()).iter().filter_map(|(n, q)| minimum(&item.type_, n, q, &amounts)));
         for (name, bound) in Amounts::of(item.max.as_ref()).iter() {
@@ -107,17 +107,17 @@ pub fn check_claim(range: &LimitRange, claim: &PersistentVolumeClaim) -> Result<
             }
         }
     }
-    aggregate(&violations)
+    aggregate_violations(&violations)
 }
 
-fn items<'a>(range: &'a LimitRange, kind: &'a str) -> impl Iterator<Item = &'a LimitRangeItem> {
+fn items_of_type<'a>(range: &'a LimitRange, kind: &'a str) -> impl Iterator<Item = &'a LimitRangeItem> {
     range.spec.iter().flat_map(|s| &s.limits).filter(move |item| item.type_ == kind)
 }
 
 fn check_item(item: &LimitRangeItem, amounts: &PodAmounts, violations: &mut Vec<String>) {
     type Rule = fn(&str, &str, Quantity, &PodAmounts) -> Option<String>;
     let rules: [(&Option<ResourceList>, Rule); 3] =
-        [(&item.min, minimum), (&item.max, maximum), (&item.max_limit_request_ratio, ratio)];
+        [(&item.min, minimum), (&item.max, maximum_violation), (&item.max_limit_request_ratio, ratio_violation)];
     for (bounds, rule) in rules {
         let bounds = Amounts::of(bounds.as_ref());
         violations.extend(bounds.iter().filter_map(|(name, bound)| rule(&item.type_, name, bound, amounts)));
@@ -134,7 +134,7 @@ fn minimum(kind: &str, name: &str, bound: Quantity, amounts: &PodAmounts) -> Opt
     }
 }
 
-fn maximum(kind: &str, name: &str, bound: Quantity, amounts: &PodAmounts) -> Option<String> {
+fn maximum_violation(kind: &str, name: &str, bound: Quantity, amounts: &PodAmounts) -> Option<String> {
     let at_most = format!("maximum {name} usage per {kind} is {bound}");
     match (amounts.limits.get(name), amounts.requests.get(name)) {
         (None, _) => Some(format!("{at_most}.  No limit is specified")),
@@ -144,7 +144,7 @@ fn maximum(kind: &str, name: &str, bound: Quantity, amounts: &PodAmounts) -> Opt
     }
 }
 
-fn ratio(kind: &str, name: &str, bound: Quantity, amounts: &PodAmounts) -> Option<String> {
+fn ratio_violation(kind: &str, name: &str, bound: Quantity, amounts: &PodAmounts) -> Option<String> {
     let at_most = format!("{name} max limit to request ratio per {kind} is {bound}");
     let positive = |amount: &Quantity| !amount.is_zero();
     let Some(request) = amounts.requests.get(name).filter(positive) else {
@@ -160,7 +160,7 @@ fn ratio(kind: &str, name: &str, bound: Quantity, amounts: &PodAmounts) -> Optio
 }
 
 /// Returns one violation as it is, or several in brackets without duplicates.
-fn aggregate(violations: &[String]) -> Result<(), String> {
+fn aggregate_violations(violations: &[String]) -> Result<(), String> {
     let mut unique: Vec<&str> = Vec::new();
     for text in violations.iter().take(MAX_VIOLATIONS) {
         if !unique.contains(&text.as_str()) {

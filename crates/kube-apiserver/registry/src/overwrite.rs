@@ -14,12 +14,12 @@ pub fn overwrite(value: &mut Value, typed: &impl Serialize, skipped: Option<&'st
 }
 
 /// The members that have been written so far, of all objects that are still open.
-type Written = Vec<Cow<'static, str>>;
+type WrittenKeys = Vec<Cow<'static, str>>;
 
 struct Target<'a> {
     value: &'a mut Value,
     skipped: Option<&'static str>,
-    written: &'a mut Written,
+    written: &'a mut WrittenKeys,
 }
 
 impl Target<'_> {
@@ -29,7 +29,7 @@ impl Target<'_> {
     }
 }
 
-fn unknown<T>() -> Result<T, Error> {
+fn unsupported_type_error<T>() -> Result<T, Error> {
     Err(Error::custom("unsupported data type in API object"))
 }
 
@@ -115,30 +115,30 @@ impl<'a> Serializer for Target<'a> {
     }
 
     fn serialize_newtype_variant<T: Serialize + ?Sized>(self, _: &str, _: u32, _: &str, _: &T) -> Result<(), Error> {
-        unknown()
+        unsupported_type_error()
     }
 
     fn serialize_tuple(self, _: usize) -> Result<Self::SerializeTuple, Error> {
-        unknown()
+        unsupported_type_error()
     }
 
     fn serialize_tuple_struct(self, _: &str, _: usize) -> Result<Self::SerializeTuple, Error> {
-        unknown()
+        unsupported_type_error()
     }
 
     fn serialize_tuple_variant(self, _: &str, _: u32, _: &str, _: usize) -> Result<Self::SerializeTuple, Error> {
-        unknown()
+        unsupported_type_error()
     }
 
     fn serialize_struct_variant(self, _: &str, _: u32, _: &str, _: usize) -> Result<Self::SerializeTuple, Error> {
-        unknown()
+        unsupported_type_error()
     }
 }
 
 struct Items<'a> {
     items: &'a mut Vec<Value>,
     count: usize,
-    written: &'a mut Written,
+    written: &'a mut WrittenKeys,
 }
 
 impl Items<'_> {
@@ -168,7 +168,7 @@ impl SerializeSeq for Items<'_> {
 struct Members<'a> {
     members: &'a mut Map<String, Value>,
     skipped: Option<&'static str>,
-    written: &'a mut Written,
+    written: &'a mut WrittenKeys,
     /// The index in `written` at which this object's members begin.
     first: usize,
     /// The key of a map entry whose value comes next.
@@ -219,7 +219,7 @@ impl SerializeMap for Members<'_> {
     type Error = Error;
 
     fn serialize_key<T: Serialize + ?Sized>(&mut self, key: &T) -> Result<(), Error> {
-        let Value::String(key) = serde_json::to_value(key)? else { return unknown() };
+        let Value::String(key) = serde_json::to_value(key)? else { return unsupported_type_error() };
         self.key = key;
         Ok(())
     }

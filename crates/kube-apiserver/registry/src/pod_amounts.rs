@@ -7,7 +7,7 @@ use k8s_openapi::api::core::v1::{Container, ContainerStatus, Pod, PodSpec, Resou
 use crate::amounts::Amounts;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Count {
+pub enum CountingMode {
     /// The resources in the spec.
     Asked,
     /// The resources in the spec, plus the pod's overhead and the resources that containers still hold during a resize.
@@ -22,22 +22,22 @@ pub struct PodAmounts {
 
 /// The parts of a pod's status that affect what its containers hold.
 #[derive(Default)]
-struct Running<'a> {
+struct ResizeStatus<'a> {
     /// The first status that reports resources, by container name.
     statuses: BTreeMap<&'a str, &'a ContainerStatus>,
     is_infeasible: bool,
 }
 
-pub fn of(pod: &Pod, count: Count) -> PodAmounts {
+pub fn pod_totals(pod: &Pod, count: CountingMode) -> PodAmounts {
     let Some(spec) = &pod.spec else { return PodAmounts::default() };
-    let pod = if count == Count::Held { Some(pod) } else { None };
-    let running = pod.map(running).unwrap_or_default();
+    let pod = if count == CountingMode::Held { Some(pod) } else { None };
+    let running = pod.map(resize_status).unwrap_or_default();
     let mut requests = total(spec, &|c| requests_of(c, &running));
     let mut limits = total(spec, &|c| limits_of(c, &running));
     let pod_level = pod_level_amounts(spec, pod);
     override_with(&mut requests, &pod_level.requests);
     override_with(&mut limits, &pod_level.limits);
-    if count == Count::Held {
+    if count == CountingMode::Held {
         let overhead = Amounts::of(spec.overhead.as_ref());
         requests.add(&overhead);
         // An unlimited resource stays unlimited.
@@ -59,15 +59,15 @@ fn pod_level_amounts(spec: &PodSpec, pod: Option<&Pod>) -> PodAmounts {
         if is_infeasible(pod) {
             return reported;
         }
-        pod_level.requests.raise(&reported.requests);
-        pod_level.limits.raise(&reported.limits);
+        pod_level.requests.max_with(&reported.requests);
+        pod_level.limits.max_with(&reported.limits);
     }
     pod_level
 }
 
 /// Returns the totals of the containers, ignoring the pod-level resources.
 pub fn of_containers(spec: &PodSpec) -> PodAmounts {
-    let none = Running::default();
+    let none = ResizeStatus::default();
     PodAmounts { requests: total(spec, &|c| requests_of(c, &none)), limits: total(spec, &|c| limits_of(c, &none)) }
 }
 
@@ -92,43 +92,43 @@ fn total(spec: &PodSpec, of: &dyn Fn(&Container) -> Amounts) -> Amounts {
         } else {
             // Resources that only sidecars use are counted in `concurrent`.
             let here = own.iter().map(|(name, own)| (name.to_owned(), sidecars.get(name).unwrap_or_default() + own));
-            peak.raise(&here.collect());
+            peak.max_with(&here.collect());
         }
     }
-    concurrent.raise(&peak);
+    concurrent.max_with(&peak);
     concurrent
 }
 
 /// During a resize, a container counts with the larger of its current and desired requests. An infeasible resize is
 /// ignored.
-fn requests_of(container: &Container, running: &Running<'_>) -> Amounts {
+fn requests_of(container: &Container, running: &ResizeStatus<'_>) -> Amounts {
     let desired = of_requirements(container.resources.as_ref()).requests;
     let Some(status) = running.statuses.get(container.name.as_str()) else { return desired };
     let mut held = of_requirements(status.resources.as_ref()).requests;
-    held.raise(&Amounts::of(status.allocated_resources.as_ref()));
+    held.max_with(&Amounts::of(status.allocated_resources.as_ref()));
     if !running.is_infeasible {
-        held.raise(&desired);
+        held.max_with(&desired);
     }
     held
 }
 
-fn limits_of(container: &Container, running: &Running<'_>) -> Amounts {
+fn limits_of(container: &Container, running: &ResizeStatus<'_>) -> Amounts {
     let desired = of_requirements(container.resources.as_ref()).limits;
     let Some(status) = running.statuses.get(container.name.as_str()) else { return desired };
     let mut held = of_requirements(status.resources.as_ref()).limits;
     if !running.is_infeasible {
-        held.raise(&desired);
+        held.max_with(&desired);
     }
     held
 }
 
-fn running(pod: &Pod) -> Running<'_> {
+fn resize_status(pod: &Pod) -> ResizeStatus<'_> {
     let lists = pod.status.iter().flat_map(|status| [&status.container_statuses, &status.init_container_statuses]);
     let mut statuses = BTreeMap::new();
     for status in lists.flatten().flatten().filter(|status| status.resources.is_some()) {
         statuses.entry(status.name.as_str()).or_insert(status);
     }
-    Running { statuses, is_infeasible: is_infeasible(pod) }
+    ResizeStatus { statuses, is_infeasible: is_infeasible(pod) }
 }
 
 fn is_infeasible(pod: &Pod) -> bool {
@@ -152,9 +152,9 @@ mod tests {
 
     use super::*;
 
-    fn check(pod: Value, count: Count, requests: &str, limits: &str) {
+    fn check(pod: Value, count: CountingMode, requests: &str, limits: &str) {
         let typed: Pod = serde_json::from_value(pod.clone()).expect("a pod");
-        let got = of(&typed, count);
+        let got = pod_totals(&typed, count);
         assert_eq!(
             (got.requests.to_string(), got.limits.to_string()),
             (requests.to_owned(), limits.to_owned()),
@@ -177,12 +177,12 @@ mod tests {
                 "containers": [container("a", "1"), container("b", "1")], "initContainers": init, "overhead": {"cpu": "100m", "memory": "1Mi"},
             }})
         };
-        check(spec(json!([])), Count::Asked, "cpu=2", "cpu=2");
-        check(spec(json!([])), Count::Held, "cpu=2100m,memory=1Mi", "cpu=2100m");
-        check(spec(json!([container("i", "3")])), Count::Asked, "cpu=3", "cpu=3");
-        check(spec(json!([sidecar(container("s", "1")), container("i", "3")])), Count::Asked, "cpu=4", "cpu=4");
+        check(spec(json!([])), CountingMode::Asked, "cpu=2", "cpu=2");
+        check(spec(json!([])), CountingMode::Held, "cpu=2100m,memory=1Mi", "cpu=2100m");
+        check(spec(json!([container("i", "3")])), CountingMode::Asked, "cpu=3", "cpu=3");
+        check(spec(json!([sidecar(container("s", "1")), container("i", "3")])), CountingMode::Asked, "cpu=4", "cpu=4");
         let pod_level = json!({"spec": {"containers": [container("a", "1")], "resources": {"requests": {"cpu": "2"}}}});
-        check(pod_level, Count::Asked, "cpu=2", "cpu=1");
+        check(pod_level, CountingMode::Asked, "cpu=2", "cpu=1");
     }
 
     #[test]
@@ -199,24 +199,24 @@ mod tests {
                 },
             })
         };
-        check(pod("Deferred"), Count::Held, "cpu=3", "cpu=3");
-        check(pod("Infeasible"), Count::Held, "cpu=2", "cpu=1");
-        check(pod("Infeasible"), Count::Asked, "cpu=3", "cpu=3");
+        check(pod("Deferred"), CountingMode::Held, "cpu=3", "cpu=3");
+        check(pod("Infeasible"), CountingMode::Held, "cpu=2", "cpu=1");
+        check(pod("Infeasible"), CountingMode::Asked, "cpu=3", "cpu=3");
         let pod_level = |reason: &str| {
             let mut pod = pod(reason);
             pod["spec"]["resources"] = json!({"requests": {"cpu": "4"}});
             pod["status"]["resources"] = json!({"requests": {"cpu": "5"}});
             pod
         };
-        check(pod_level("Deferred"), Count::Held, "cpu=5", "cpu=3");
-        check(pod_level("Infeasible"), Count::Asked, "cpu=4", "cpu=3");
+        check(pod_level("Deferred"), CountingMode::Held, "cpu=5", "cpu=3");
+        check(pod_level("Infeasible"), CountingMode::Asked, "cpu=4", "cpu=3");
     }
 
     #[test]
     fn pod_level_status_does_not_hide_a_container_resize() {
         let actual = json!({"requests": {"cpu": "1", "memory": "2Gi"}, "limits": {"cpu": "1"}});
         let spec = json!({"containers": [container("a", "3")], "resources": {"requests": {"memory": "1Gi"}}});
-        check(json!({"spec": spec, "status": {"resources": actual}}), Count::Held, "cpu=3,memory=2Gi", "cpu=3");
+        check(json!({"spec": spec, "status": {"resources": actual}}), CountingMode::Held, "cpu=3,memory=2Gi", "cpu=3");
     }
 
     #[test]
@@ -230,6 +230,6 @@ mod tests {
         let status = pod.status.get_or_insert_default();
         status.container_statuses = Some(statuses);
         status.conditions = Some(vec![Default::default(); 30_000]);
-        assert_eq!(of(&pod, Count::Held).requests.to_string(), "cpu=2");
+        assert_eq!(pod_totals(&pod, CountingMode::Held).requests.to_string(), "cpu=2");
     }
 }

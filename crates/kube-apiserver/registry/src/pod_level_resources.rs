@@ -19,7 +19,7 @@ pub fn apply_defaults(pod: &mut Value) -> Result<bool, Error> {
         return Ok(false);
     }
     let mut spec: PodSpec = crate::decode::from_value(&pod["spec"])?;
-    defaults::pod_spec::pod_only(&mut spec);
+    defaults::pod_spec::apply_pod_only_defaults(&mut spec);
     let containers = pod_amounts::of_containers(&spec);
     let all = || spec.containers.iter().chain(spec.init_containers.iter().flatten());
     let limits_of_each = Vec::from_iter(all().map(|c| pod_amounts::of_requirements(c.resources.as_ref()).limits));
@@ -32,7 +32,7 @@ pub fn apply_defaults(pod: &mut Value) -> Result<bool, Error> {
     let mut limits = containers.limits.filter(|name, _| {
         requests.get(name).is_some() && limits_of_each.iter().all(|limits| limits.get(name).is_some())
     });
-    limits.raise(&requests.filter(|name, _| limits.get(name).is_some()));
+    limits.max_with(&requests.filter(|name, _| limits.get(name).is_some()));
     fill_list(&mut pod_level.limits, Some(&limits.into()));
     pod["spec"]["resources"] = codec::to_value(pod_level)?;
     Ok(true)

@@ -16,12 +16,12 @@ use serde::{Serialize, de::DeserializeOwned};
 use serde_json::{Error, Value};
 
 pub use self::changes::Changed;
-pub use self::draft::{Conversions, Decoded, Draft};
+pub use self::draft::{ConversionCounts, Decoded, Draft};
 use crate::decode::without_managed_fields;
 
 /// The limit on JSON objects in a resource. Three bytes of a body, `{},`, take kilobytes as a container with its
 /// defaults. No real resource of 1.5 MiB has this many.
-const MAX_PARTS: usize = 100_000;
+const MAX_JSON_OBJECTS: usize = 100_000;
 
 /// The properties of a write that a strategy may use besides the objects.
 #[derive(Clone, Debug)]
@@ -38,21 +38,21 @@ pub struct Context {
 pub trait Strategy: Send + Sync + 'static {
     type Object: Metadata<Ty = ObjectMeta> + DeserializeOwned + Serialize + Clone + Send + Sync;
 
-    const FRACTIONS: bool = false;
+    const HAS_FLOAT_FIELDS: bool = false;
 
     /// Whether the spec and the rest of the object are defaulted independently of each other. In a status write,
     /// `prepare_update` is then given no specs, and `validate_update` only the old one, which is kept
     /// (docs/design/api-server.md).
-    const INDEPENDENT_STATUS: bool = false;
+    const STATUS_INDEPENDENT_OF_SPEC: bool = false;
 
     /// Whether `prepare_update` of the main resource neither reads nor changes a spec, so that none is decoded for it.
-    const PREPARES_WITHOUT_SPEC: bool = false;
+    const PREPARE_UPDATE_IGNORES_SPEC: bool = false;
 
     /// Whether status validation reads the old spec. Turning this off requires [`Self::STATUS_INDEPENDENT_OF_SPEC`].
     const STATUS_NEEDS_SPEC: bool = true;
 
     /// Whether `prepare_create` or `prepare_update` can change a defaulted object. Turning this off saves an encoding.
-    const PREPARES: bool = true;
+    const PREPARE_CHANGES_OBJECT: bool = true;
 
     /// Whether preparation changes no spec, apart from restoring the old one in a status write. The spec is then
     /// encoded only once.
@@ -140,7 +140,7 @@ pub type Checked = (ErrorList, Vec<String>);
 /// A [`Strategy`] over JSON values. A value that does not fit the kind's type is an error with serde's message, which
 /// the server turns into a 400.
 ///
-/// The steps of one write share typed objects through [`DecodedObjects`], which a [`Draft`] keeps up to date. A step
+/// The steps of one write share typed objects through [`Decoded`], which a [`Draft`] keeps up to date. A step
 /// that runs on its own takes an empty one.
 pub trait Erased: Send + Sync {
     fn flags(&self) -> Flags;
@@ -186,7 +186,7 @@ impl<S: Strategy> Erased for S {
             allow_create_on_update: S::ALLOW_CREATE_ON_UPDATE,
             allow_unconditional_update: S::ALLOW_UNCONDITIONAL_UPDATE,
             orphans_by_default: S::ORPHANS_BY_DEFAULT,
-            independent_status: S::INDEPENDENT_STATUS,
+            independent_status: S::STATUS_INDEPENDENT_OF_SPEC,
         }
     }
 
@@ -217,21 +217,21 @@ impl<S: Strategy> Erased for S {
 
 /// Rejects an object that would take far more memory when decoded than as a request.
 pub fn check_size(object: &Value) -> Result<(), Error> {
-    if parts(object) > parts(&object["metadata"]["managedFields"]) + MAX_PARTS {
-        return Err(serde::de::Error::custom(format!("the resource contains more than {MAX_PARTS} objects")));
+    if count_json_objects(object) > count_json_objects(&object["metadata"]["managedFields"]) + MAX_JSON_OBJECTS {
+        return Err(serde::de::Error::custom(format!("the resource contains more than {MAX_JSON_OBJECTS} objects")));
     }
     Ok(())
 }
 
 /// Returns false if encoded JSON is certain to pass [`check_size`].
 pub fn may_exceed_size(json: &[u8]) -> bool {
-    json.len() > MAX_PARTS && json.iter().filter(|byte| **byte == b'{').nth(MAX_PARTS).is_some()
+    json.len() > MAX_JSON_OBJECTS && json.iter().filter(|byte| **byte == b'{').nth(MAX_JSON_OBJECTS).is_some()
 }
 
-fn parts(value: &Value) -> usize {
+fn count_json_objects(value: &Value) -> usize {
     match value {
-        Value::Object(members) => 1 + members.values().map(parts).sum::<usize>(),
-        Value::Array(items) => items.iter().map(parts).sum(),
+        Value::Object(members) => 1 + members.values().map(count_json_objects).sum::<usize>(),
+        Value::Array(items) => items.iter().map(count_json_objects).sum(),
         _ => 0,
     }
 }

@@ -109,7 +109,7 @@ impl Args {
 
 fn load(cert: &Path, key: &Path) -> anyhow::Result<pki::Authority> {
     let read = |path: &Path| std::fs::read_to_string(path).with_context(|| format!("cannot read {}", path.display()));
-    pki::Authority::load(&pki::Pair { cert_pem: read(cert)?, key_pem: read(key)? })
+    pki::Authority::load(&pki::CertAndKey { cert_pem: read(cert)?, key_pem: read(key)? })
         .with_context(|| key.display().to_string())
 }
 

@@ -11,9 +11,9 @@ use client::kube;
 use client::queue::Outcome;
 use client::{Change, Key};
 use controllers::Kind;
-use controllers::autoscaler::replicas::{Reading, WarmUp};
+use controllers::autoscaler::replicas::{CpuWarmUp, UsageSample};
 use controllers::autoscaler::{
-    CustomMetrics, Observed, Scale, ScaleHistory, Usage, Values, action, plan, scale_unreadable,
+    CustomMetrics, Observed, Scale, ScaleHistory, Usage, Values, action_label, plan, scale_unreadable,
 };
 use controllers::meta::Meta;
 use controllers::metrics::{AUTOSCALING_DURATION, COMPUTATION_DURATION, HPA_RECONCILIATIONS, Sample};
@@ -29,7 +29,7 @@ use crate::executor::Executor;
 use crate::informers::{Caches, Informers};
 use crate::label_index::LabelIndex;
 use crate::request::{self, error_message};
-use crate::samples::Samples;
+use crate::samples::SampleRecorder;
 use crate::scale;
 use crate::work::{Clock, WorkQueue};
 
@@ -37,15 +37,15 @@ const RESOURCE_METRICS_API: &str = "/apis/metrics.k8s.io/v1beta1";
 const CUSTOM_METRICS_API: &str = "/apis/custom.metrics.k8s.io";
 const EXTERNAL_METRICS_API: &str = "/apis/external.metrics.k8s.io/v1beta1";
 
-pub struct Autoscalers {
+pub struct HpaController {
     pub executor: Executor,
     pub caches: Caches,
     pub labels: LabelIndex,
     pub period: Duration,
     pub tolerance: f64,
-    pub warm_up: WarmUp,
+    pub warm_up: CpuWarmUp,
     pub down_window: Duration,
-    pub samples: Samples,
+    pub samples: SampleRecorder,
     pub clock: Clock,
     pub features: Features,
     pub known: Mutex<HashMap<Key, HpaState>>,
@@ -58,7 +58,7 @@ pub struct HpaState {
 }
 
 /// Ignores status changes: a sync right after one would see the same metrics, and repeat the scale-up.
-pub fn watch(informers: &mut Informers, work: &WorkQueue) {
+pub fn enqueue_on_change(informers: &mut Informers, work: &WorkQueue) {
     let work = work.clone();
     informers.autoscalers.on_change(move |change| {
         if !matches!(change, Change::Updated { old, new } if old.spec == new.spec) {
@@ -67,7 +67,7 @@ pub fn watch(informers: &mut Informers, work: &WorkQueue) {
     });
 }
 
-impl Autoscalers {
+impl HpaController {
     pub async fn sync(self: Arc<Self>, key: Key) -> Outcome {
         let Some(hpa) = self.caches.autoscalers.get(&key).filter(|hpa| !hpa.deleting()) else {
             self.known.lock().remove(&key);
@@ -75,7 +75,7 @@ impl Autoscalers {
         };
         let started = Instant::now();
         let (plan, action) = match self.read_scale(&hpa).await {
-            Ok((target, scale)) => match self.decide(&key, &hpa, &target, scale).await {
+            Ok((target, scale)) => match self.plan_and_scale(&key, &hpa, &target, scale).await {
                 Some(decided) => decided,
                 None => return Outcome::Retry,
             },
@@ -97,7 +97,7 @@ impl Autoscalers {
     }
 
     /// Plans and updates the scale. Returns the plan for the status and the `action` label, or `None` after a conflict.
-    async fn decide(
+    async fn plan_and_scale(
         &self,
         key: &Key,
         hpa: &HorizontalPodAutoscaler,
@@ -124,7 +124,7 @@ impl Autoscalers {
         let (mut history, now) = (before.clone(), (self.clock)());
         let mut decision = plan(self.features, hpa, &observed, &mut history, now);
         if let Some(replicas) = decision.replicas {
-            if replicas == 0 && self.features.is_on(Gate::HPAScaleToZero) && !self.is_current(hpa).await {
+            if replicas == 0 && self.features.is_on(Gate::HPAScaleToZero) && !self.is_cache_current(hpa).await {
                 return None;
             }
             scale["spec"]["replicas"] = replicas.into();
@@ -144,11 +144,11 @@ impl Autoscalers {
             self.samples
                 .record(&Sample { labels: counted.labels.clone(), ..COMPUTATION_DURATION.of(took.as_secs_f64()) });
         }
-        Some((decision.plan, action(read.wanted, decision.replicas.unwrap_or(read.wanted))))
+        Some((decision.plan, action_label(read.wanted, decision.replicas.unwrap_or(read.wanted))))
     }
 
     /// Returns whether the cached autoscaler, and so its ScaledToZero condition, is what the API server has stored.
-    async fn is_current(&self, hpa: &HorizontalPodAutoscaler) -> bool {
+    async fn is_cache_current(&self, hpa: &HorizontalPodAutoscaler) -> bool {
         let stored = self.get(&request::path(&Target::of(hpa), None)).await;
         stored.is_ok_and(|stored| {
             stored["metadata"]["resourceVersion"].as_str() == hpa.metadata.resource_version.as_deref()
@@ -165,7 +165,7 @@ impl Autoscalers {
             (Operator::Equals | Operator::DoubleEquals | Operator::In, [value]) => Some((&term.key, value)),
             _ => None,
         });
-        let mut pods = self.labels.candidates(&key.namespace, required);
+        let mut pods = self.labels.candidate_pods(&key.namespace, required);
         pods.retain(|pod| selects(&selector, pod));
         let mut all = self.known.lock();
         let history = all.remove(key).map_or_else(|| ScaleHistory::new(self.down_window), |known| known.history);
@@ -190,7 +190,7 @@ impl Autoscalers {
     /// Returns the scale target and its `scale` subresource, or an error message.
     async fn read_scale(&self, hpa: &HorizontalPodAutoscaler) -> Result<(Target, Value), String> {
         let CrossVersionObjectReference { api_version, kind, name } = &hpa.spec.scale_target_ref;
-        let kind = scale::find(self.executor.client(), api_version.as_deref().unwrap_or("v1"), kind).await?;
+        let kind = scale::resolve_kind(self.executor.client(), api_version.as_deref().unwrap_or("v1"), kind).await?;
         scale::read(self.executor.client(), hpa.namespace(), kind, name).await
     }
 
@@ -243,7 +243,7 @@ impl Autoscalers {
         let path = if object.kind == "Namespace" && !version.contains('/') {
             format!("{}/metrics/{name}", self.custom_metrics(namespace).await?)
         } else {
-            let Kind { plural, group, .. } = scale::find(self.executor.client(), version, &object.kind).await?;
+            let Kind { plural, group, .. } = scale::resolve_kind(self.executor.client(), version, &object.kind).await?;
             let resource = if group.is_empty() { plural } else { format!("{plural}.{group}").into() };
             format!("{}/{resource}/{}/{name}", self.custom_metrics(namespace).await?, request::escaped(&object.name))
         };
@@ -318,7 +318,7 @@ fn parse_pod_metrics(list: &Value) -> Usage {
         for container in pod["containers"].as_array().into_iter().flatten() {
             let of = |(resource, text): (&String, &Value)| {
                 let value = text.as_str()?.parse::<Quantity>().ok()?.as_f64();
-                Some((resource.clone(), Reading { value, at, window }))
+                Some((resource.clone(), UsageSample { value, at, window }))
             };
             let used = container["usage"].as_object().into_iter().flatten().filter_map(of).collect();
             usage.insert((name.to_owned(), container["name"].as_str().unwrap_or_default().to_owned()), used);
@@ -347,15 +347,15 @@ mod tests {
     #[tokio::test]
     async fn no_other_metrics_are_read_than_the_named_of_its_own_namespace() {
         let (executor, asked) = crate::testing::executor(200, json!({"items": [{"value": 1}]}));
-        let autoscalers = Autoscalers {
+        let autoscalers = HpaController {
             labels: LabelIndex::new(&mut Informers::default()),
             executor,
             caches: Informers::default().caches(),
             period: Duration::ZERO,
             tolerance: 0.1,
-            warm_up: WarmUp::default(),
+            warm_up: CpuWarmUp::default(),
             down_window: Duration::ZERO,
-            samples: Samples::register(daemon::health::Health::new().metrics()),
+            samples: SampleRecorder::register(daemon::health::Health::new().metrics()),
             clock: Timestamp::now,
             features: Features::DEFAULT,
             known: Mutex::default(),

@@ -31,7 +31,7 @@ pub struct Discovery {
 
 impl Discovery {
     pub fn serves(&self, kind: &Kind) -> bool {
-        self.kinds.get(&name(kind)).is_some_and(|served| served.supports(&["list", "watch"]))
+        self.kinds.get(&group_resource(kind)).is_some_and(|served| served.supports(&["list", "watch"]))
     }
 
     /// Keeps the previous kinds of the groups for which discovery failed, because they probably still exist.
@@ -52,7 +52,7 @@ impl Discovery {
 }
 
 /// Returns `plural.group`, such as `deployments.apps` or `pods.`, as upstream prints it in namespace conditions.
-pub fn name(kind: &Kind) -> String {
+pub fn group_resource(kind: &Kind) -> String {
     format!("{}.{}", kind.plural, kind.group)
 }
 
@@ -87,7 +87,11 @@ impl Discovery {
                 plural: resource.resource.unwrap_or_default().into(),
             };
             let namespaced = resource.scope.as_deref() == Some("Namespaced");
-            self.kinds.entry(name(&kind)).or_insert(ApiResourceInfo { namespaced, verbs: resource.verbs, kind });
+            self.kinds.entry(group_resource(&kind)).or_insert(ApiResourceInfo {
+                namespaced,
+                verbs: resource.verbs,
+                kind,
+            });
         }
     }
 }

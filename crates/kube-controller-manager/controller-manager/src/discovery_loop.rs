@@ -13,16 +13,16 @@ use crate::discovery::{Discovery, discover};
 use crate::garbage::Collector;
 use crate::informers::PendingInformers;
 use crate::object_counts::ObjectCounts;
-use crate::samples::Samples;
+use crate::samples::SampleRecorder;
 
 /// The initial discovery interval, which doubles while nothing changes. A CRD change triggers discovery at once.
-const FIRST_RECHECK: Duration = Duration::from_secs(10);
-const SHORTEST_RECHECK: Duration = Duration::from_secs(1);
-const LONGEST_RECHECK: Duration = Duration::from_secs(300);
+const INITIAL_INTERVAL: Duration = Duration::from_secs(10);
+const MIN_INTERVAL: Duration = Duration::from_secs(1);
+const MAX_INTERVAL: Duration = Duration::from_secs(300);
 
 pub struct DiscoveryLoop {
     pub client: Client,
-    pub samples: Samples,
+    pub samples: SampleRecorder,
     pub pending: PendingInformers,
     pub counted: Arc<ObjectCounts>,
     pub collector: Option<Arc<Collector>>,
@@ -54,7 +54,7 @@ impl DiscoveryLoop {
                 Err(error) => tracing::warn!(%error, "API discovery failed; will retry"),
             }
             sleep(wait).await;
-            wait = (wait * 2).min(FIRST_RECHECK);
+            wait = (wait * 2).min(INITIAL_INTERVAL);
         }
     }
 
@@ -67,11 +67,11 @@ impl DiscoveryLoop {
     }
 
     async fn run(mut self, mut known: Discovery) {
-        let mut wait = FIRST_RECHECK;
+        let mut wait = INITIAL_INTERVAL;
         loop {
             tokio::select! {
-                () = self.rediscover.notified() => wait = FIRST_RECHECK,
-                () = sleep(wait) => wait = (wait * 2).min(LONGEST_RECHECK),
+                () = self.rediscover.notified() => wait = INITIAL_INTERVAL,
+                () = sleep(wait) => wait = (wait * 2).min(MAX_INTERVAL),
             }
             let outcome = discover(&self.client).await;
             self.samples.record(&DISCOVERY_ERRORS.of(!outcome.as_ref().is_ok_and(|found| found.errors.is_empty())));
@@ -83,11 +83,11 @@ impl DiscoveryLoop {
                 }
             };
             if discovered.kinds.len() != known.kinds.len() {
-                wait = FIRST_RECHECK;
+                wait = INITIAL_INTERVAL;
             }
             known = discovered;
             self.apply_discovery(&known);
-            sleep(SHORTEST_RECHECK).await;
+            sleep(MIN_INTERVAL).await;
         }
     }
 }

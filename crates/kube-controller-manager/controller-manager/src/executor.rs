@@ -17,8 +17,8 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use client::kube::{self, Client};
-use client::leader::Tenure;
-use client::rate::Rate;
+use client::leader::LeadershipDeadline;
+use client::rate::RateLimiter;
 use client::{Key, Recorder, recorder};
 use controllers::metrics::Sample;
 use controllers::plan::{Event, EventType, Guard, Op, Plan, Target, Verb};
@@ -33,7 +33,7 @@ use serde_json::{Value, json};
 use tokio::sync::Semaphore;
 use tokio::time::Instant;
 
-use crate::expectations::Written;
+use crate::expectations::AcceptedWrite;
 use crate::request;
 
 /// Longer than the API server's default `--request-timeout`, because webhooks can use all of that time.
@@ -42,12 +42,12 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(70);
 const MAX_CONCURRENT_REQUESTS: usize = 16;
 /// The maximum number of concurrent writes per controller. The queues of its default priority level hold 300 requests
 /// per namespace, and reject more.
-const SHARED_WRITES: usize = 204;
+const MAX_CONCURRENT_WRITES: usize = 204;
 /// Additional concurrent writes per namespace, because namespaces with hanging webhooks can use up the shared ones.
-const NAMESPACE_WRITES: usize = 4;
+const EXTRA_WRITES_PER_NAMESPACE: usize = 4;
 /// How many generated names are tried for one object, as in the API server.
 const MAX_NAME_ATTEMPTS: usize = 8;
-const FIRST_BATCH: usize = 1;
+const INITIAL_BATCH_SIZE: usize = 1;
 /// How long to retry a create with an unknown outcome. A restarting API server is back by then.
 const UNKNOWN_OUTCOME_TIMEOUT: Duration = Duration::from_secs(60);
 const MIN_ATTEMPTS: u32 = 4;
@@ -122,7 +122,7 @@ impl Error {
 /// The result of executing a plan, including the writes that succeeded before a failure.
 #[derive(Default)]
 pub struct Execution {
-    pub written: Vec<Written>,
+    pub written: Vec<AcceptedWrite>,
     pub samples: Vec<Sample>,
     pub error: Option<Error>,
     /// An error that did not stop the plan, but still requires a retry.
@@ -154,12 +154,12 @@ pub struct Executor {
     /// The manager's own client, which may list everything. Many controllers' roles cannot read what they create.
     lister: Client,
     recorder: Recorder,
-    rate: Option<Arc<Rate>>,
+    rate: Option<Arc<RateLimiter>>,
     slots: Arc<Semaphore>,
     /// The per-namespace semaphores. Each exists while a write holds or awaits it.
     by_namespace: Arc<Mutex<HashMap<String, Weak<Semaphore>>>>,
     term: CancellationToken,
-    tenure: Tenure,
+    tenure: LeadershipDeadline,
 }
 
 impl Executor {
@@ -169,21 +169,21 @@ impl Executor {
             lister,
             recorder,
             rate: None,
-            slots: Arc::new(Semaphore::new(SHARED_WRITES)),
+            slots: Arc::new(Semaphore::new(MAX_CONCURRENT_WRITES)),
             by_namespace: Arc::default(),
             term: CancellationToken::new(),
-            tenure: Tenure::default(),
+            tenure: LeadershipDeadline::default(),
         }
     }
 
     /// Stops sending writes, even in the middle of a plan, once `term` is cancelled or `tenure` has lapsed.
     #[must_use]
-    pub fn until(self, term: CancellationToken, tenure: Tenure) -> Self {
+    pub fn while_leading(self, term: CancellationToken, tenure: LeadershipDeadline) -> Self {
         Self { term, tenure, ..self }
     }
 
     #[must_use]
-    pub fn with_rate(self, rate: Option<Rate>) -> Self {
+    pub fn with_rate(self, rate: Option<RateLimiter>) -> Self {
         Self { rate: rate.map(Arc::new), ..self }
     }
 
@@ -191,7 +191,7 @@ impl Executor {
         &self.client
     }
 
-    pub fn lister(&self) -> &Client {
+    pub fn list_client(&self) -> &Client {
         &self.lister
     }
 
@@ -229,7 +229,7 @@ impl Executor {
                 }
             }
             let mut rest = &Vec::from_iter(group.iter().filter(|op| !done.skips(op)))[..];
-            let mut size = if group[0].is_create() { FIRST_BATCH } else { group.len() };
+            let mut size = if group[0].is_create() { INITIAL_BATCH_SIZE } else { group.len() };
             while !rest.is_empty() && done.error.is_none() {
                 let (batch, later) = rest.split_at(size.min(rest.len()));
                 self.run_pods_last(batch, done).await;
@@ -308,12 +308,12 @@ impl Executor {
             return share;
         }
         by_namespace.retain(|_, share| share.strong_count() > 0);
-        let share = Arc::new(Semaphore::new(NAMESPACE_WRITES));
+        let share = Arc::new(Semaphore::new(EXTRA_WRITES_PER_NAMESPACE));
         by_namespace.insert(namespace.to_owned(), Arc::downgrade(&share));
         share
     }
 
-    async fn apply(&self, op: &Op) -> Result<Option<Written>, Error> {
+    async fn apply(&self, op: &Op) -> Result<Option<AcceptedWrite>, Error> {
         self.throttle().await;
         let share = self.namespace_slots(op.target.namespace.as_deref().unwrap_or_default());
         let _slot = tokio::select! { biased; own = share.acquire() => own, shared = self.slots.acquire() => shared };
@@ -336,12 +336,12 @@ impl Executor {
     }
 
     /// Creates an object, retrying with another generated name if the first is taken.
-    async fn create(&self, op: &Op) -> Result<Option<Written>, Error> {
+    async fn create(&self, op: &Op) -> Result<Option<AcceptedWrite>, Error> {
         let mut tried = 0;
         loop {
             tried += 1;
             let generated = with_generated_name(op);
-            match self.create_once(generated.as_ref().unwrap_or(op)).await {
+            match self.create_until_resolved(generated.as_ref().unwrap_or(op)).await {
                 Err(Error::Conflict { exists: true, .. }) if generated.is_some() && tried < MAX_NAME_ATTEMPTS => {}
                 Err(Error::Conflict { exists: true, .. }) if op.exists_is_ok => return Ok(None),
                 outcome => return outcome,
@@ -351,7 +351,7 @@ impl Executor {
 
     /// Retries until the outcome is known. Otherwise the next plan could create a duplicate, or attach a disk to a
     /// second node.
-    async fn create_once(&self, op: &Op) -> Result<Option<Written>, Error> {
+    async fn create_until_resolved(&self, op: &Op) -> Result<Option<AcceptedWrite>, Error> {
         let (started, mut wait, mut attempt) = (Instant::now(), FIRST_RETRY, 0);
         loop {
             attempt += 1;
@@ -374,7 +374,7 @@ impl Executor {
         }
     }
 
-    async fn find_created(&self, op: &Op) -> Result<Option<Written>, Error> {
+    async fn find_created(&self, op: &Op) -> Result<Option<AcceptedWrite>, Error> {
         let all = request::path(&Target { name: String::new(), ..op.target.clone() }, None);
         let path = format!("{all}?fieldSelector=metadata.name%3D{}", op.target.name);
         match tokio::time::timeout(REQUEST_TIMEOUT, request::read(&self.lister, &path)).await {
@@ -384,7 +384,7 @@ impl Executor {
         }
     }
 
-    async fn send(&self, op: &Op) -> Result<Option<Written>, Error> {
+    async fn send(&self, op: &Op) -> Result<Option<AcceptedWrite>, Error> {
         let what = describe(op);
         let request = request::build(&op.target, &op.verb).map_err(|error| Error::Refused {
             what: what.clone(),
@@ -459,7 +459,7 @@ fn check_guard(guard: &Guard, found: Option<&Value>) -> Result<(), Error> {
     }
 }
 
-fn classify_rejection(op: &Op, what: String, status: &kube::core::Status) -> Result<Option<Written>, Error> {
+fn classify_rejection(op: &Op, what: String, status: &kube::core::Status) -> Result<Option<AcceptedWrite>, Error> {
     let gone = request::is_gone(status) && !op.is_create();
     let exists = status.code == 409 && status.reason == "AlreadyExists";
     match status.code {
@@ -497,7 +497,7 @@ struct ResponseMetadata {
     resource_version: Option<String>,
 }
 
-fn to_written(op: &Op, answer: WriteResponse) -> Option<Written> {
+fn to_written(op: &Op, answer: WriteResponse) -> Option<AcceptedWrite> {
     let (deleted, meta) = (op.is_delete(), answer.metadata.unwrap_or_default());
     let name = meta.name.as_deref().unwrap_or(&op.target.name);
     let uid = match &op.verb {
@@ -507,7 +507,7 @@ fn to_written(op: &Op, answer: WriteResponse) -> Option<Written> {
     if uid.is_empty() {
         return None;
     }
-    Some(Written {
+    Some(AcceptedWrite {
         kind: op.target.kind.clone(),
         key: Key::new(op.target.namespace.as_deref().unwrap_or_default(), name),
         uid,

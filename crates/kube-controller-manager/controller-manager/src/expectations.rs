@@ -27,7 +27,7 @@ pub struct CachedVersion {
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Written {
+pub struct AcceptedWrite {
     pub kind: Kind,
     pub key: Key,
     pub uid: String,
@@ -35,7 +35,7 @@ pub struct Written {
     pub deleted: bool,
 }
 
-impl Written {
+impl AcceptedWrite {
     /// `found` is the cached object with the same key, and `newest` the highest resourceVersion that the cache has
     /// received.
     pub fn is_visible(&self, found: Option<&CachedVersion>, newest: u64) -> bool {
@@ -49,22 +49,22 @@ impl Written {
 
 #[derive(Default)]
 pub struct Expectations {
-    pending: Mutex<HashMap<Key, (Instant, Vec<Written>)>>,
+    pending: Mutex<HashMap<Key, (Instant, Vec<AcceptedWrite>)>>,
 }
 
 impl Expectations {
-    pub fn expect(&self, key: &Key, written: Vec<Written>) {
+    pub fn expect(&self, key: &Key, written: Vec<AcceptedWrite>) {
         if !written.is_empty() {
             self.pending.lock().insert(key.clone(), (Instant::now(), written));
         }
     }
 
-    pub fn awaited(&self, key: &Key) -> Option<Kind> {
+    pub fn first_awaited_kind(&self, key: &Key) -> Option<Kind> {
         Some(self.pending.lock().get(key)?.1.first()?.kind.clone())
     }
 
     /// Whether all writes for `key` are visible or have expired. Forgets the visible ones.
-    pub fn satisfied(&self, key: &Key, visible: impl Fn(&Written) -> bool) -> bool {
+    pub fn satisfied(&self, key: &Key, visible: impl Fn(&AcceptedWrite) -> bool) -> bool {
         let mut pending = self.pending.lock();
         let Some((since, writes)) = pending.get_mut(key) else { return true };
         writes.retain(|write| !visible(write));
@@ -82,7 +82,7 @@ mod tests {
 
     fn check(deleted: bool, found: Option<(&str, u64, bool)>, newest: u64, expected: bool) {
         let kind = Kind::of::<k8s_openapi::api::core::v1::Pod>();
-        let written = Written { kind, key: Key::new("ns", "p"), uid: "u".into(), version: 10, deleted };
+        let written = AcceptedWrite { kind, key: Key::new("ns", "p"), uid: "u".into(), version: 10, deleted };
         let seen = found.map(|(uid, version, deleting)| CachedVersion { uid: uid.into(), version, deleting });
         assert_eq!(written.is_visible(seen.as_ref(), newest), expected, "{found:?} at {newest}");
     }
@@ -108,7 +108,7 @@ mod tests {
     #[test]
     fn a_key_waits_for_all_its_writes() {
         let kind = Kind::of::<k8s_openapi::api::core::v1::Pod>();
-        let write = |name: &str| Written {
+        let write = |name: &str| AcceptedWrite {
             kind: kind.clone(),
             key: Key::new("ns", name),
             uid: name.into(),

@@ -7,7 +7,7 @@ use std::time::Duration;
 use anyhow::{Context, bail, ensure};
 use clap::Parser;
 use clap::builder::{OsStringValueParser, TypedValueParser as _};
-use controllers::balancer::Range;
+use controllers::balancer::AddressRange;
 use controllers::node_ipam::Pool;
 use daemon::LogArgs;
 use daemon::flags::BooleanArg as _;
@@ -16,7 +16,7 @@ use gosyntax::duration::parse as duration;
 use ipnet::IpNet;
 
 use crate::authorities::{self, SigningCas};
-use crate::names::{DISABLED_BY_DEFAULT, GATED, UPSTREAM_ONLY};
+use crate::names::{DISABLED_BY_DEFAULT, FEATURE_GATED_CONTROLLERS, UPSTREAM_ONLY};
 use crate::signer::Signer;
 
 /// Upstream flags without effect: there are no cloud providers, no FlexVolumes, and no polling or periodic resyncs.
@@ -67,14 +67,14 @@ const UNIMPLEMENTED: [&str; 1] = ["selinux-warning-controller"];
 pub(crate) const MAX_UNAVAILABLE: &str = "MaxUnavailableStatefulSet";
 
 fn feature_gates(text: &str) -> Result<Gates, String> {
-    Gates::kubernetes(&format!("{MAX_UNAVAILABLE}=true,{}", text.replace("kube:", "")), &[MAX_UNAVAILABLE])
+    Gates::parse_kubernetes_gates(&format!("{MAX_UNAVAILABLE}=true,{}", text.replace("kube:", "")), &[MAX_UNAVAILABLE])
 }
 
 /// Runs the built-in Kubernetes controllers, which move the cluster's current state towards the desired state
 #[derive(Debug, Parser)]
 #[command(name = "kube-controller-manager", version = daemon::build_info::version(), args_override_self = true)]
-#[command(args = daemon::flags::ignored(&[IGNORED_FLAGS, client::secure_port::IGNORED].concat()))]
-#[command(args = daemon::flags::refused(&[REFUSED_FLAGS, client::secure_port::REFUSED].concat()))]
+#[command(args = daemon::flags::ignored(&[IGNORED_FLAGS, client::secure_port::IGNORED_SERVING_FLAGS].concat()))]
+#[command(args = daemon::flags::refused(&[REFUSED_FLAGS, client::secure_port::REFUSED_SERVING_FLAGS].concat()))]
 #[command(args = daemon::flags::common())]
 pub struct Args {
     /// Path to the kubeconfig file. Defaults to the in-cluster configuration
@@ -124,7 +124,7 @@ pub struct Args {
     /// IP pool for LoadBalancer Services, as comma-separated CIDRs or `FIRST-LAST` ranges. Pass the same value to
     /// kube-podnet. If unset, an external load balancer controller must assign the IPs
     #[arg(long, value_delimiter = ',')]
-    pub load_balancer_addresses: Vec<Range>,
+    pub load_balancer_addresses: Vec<AddressRange>,
     /// Allocate a pod CIDR from --cluster-cidr to every node
     #[arg(long, default_value_t = false, boolean())]
     pub allocate_node_cidrs: bool,
@@ -319,7 +319,7 @@ impl Args {
 
     /// Returns whether a controller needs a feature gate that is off.
     pub(crate) fn is_gated_off(&self, name: &str) -> bool {
-        GATED.iter().any(|(names, gate)| names.contains(&name) && !self.features().is_on(*gate))
+        FEATURE_GATED_CONTROLLERS.iter().any(|(names, gate)| names.contains(&name) && !self.features().is_on(*gate))
     }
 }
 
@@ -360,7 +360,7 @@ impl Flags {
     /// start.
     #[must_use]
     pub(crate) fn with_default_root_ca(self, certificates: &[impl AsRef<[u8]>]) -> Self {
-        let bundle: String = certificates.iter().map(|der| pki::request::in_pem(der.as_ref())).collect();
+        let bundle: String = certificates.iter().map(|der| pki::request::certificate_pem(der.as_ref())).collect();
         Self { root_ca: self.root_ca.or(Some(bundle)), ..self }
     }
 
@@ -479,7 +479,7 @@ mod tests {
             --concurrent_rc_syncs=5 --legacy-service-account-token-clean-up-period=8760h --node-cidr-mask-size=0 \
             --allocate-node-cidrs --cluster-cidr=10.0.0.0/16 --feature-gates=JobManagedBy=true";
         assert_eq!(flags(&Vec::from_iter(defaults.split(' '))).expect("valid").pools[0].node_prefix, 24);
-        for (name, _, reason) in REFUSED_FLAGS.iter().chain(client::secure_port::REFUSED) {
+        for (name, _, reason) in REFUSED_FLAGS.iter().chain(client::secure_port::REFUSED_SERVING_FLAGS) {
             let error = flags(&[&format!("--{name}=7")]).expect_err(name).to_string();
             assert!(error.contains(name) && error.contains(reason), "{error}");
         }

@@ -13,7 +13,7 @@ use std::time::Duration;
 use client::Change;
 use client::kube::runtime::watcher;
 use client::queue::Outcome;
-use controllers::garbage::{Graph, Node, OwnerState, Uid};
+use controllers::garbage::{Graph, GraphNode, OwnerState, Uid};
 use controllers::plan::{Kind, Target};
 use daemon::CancellationToken;
 use futures::StreamExt;
@@ -103,7 +103,7 @@ impl Collector {
                 let how = if cache.is_listing() { Graph::remove } else { Graph::mark_deleted };
                 this.remove(old.metadata().uid.as_deref().unwrap_or_default(), how);
             }
-            Change::Added(new) | Change::Updated { new, .. } => drop(this.observe(&kind, new.metadata())),
+            Change::Added(new) | Change::Updated { new, .. } => drop(this.observe_object(&kind, new.metadata())),
         });
     }
 
@@ -162,7 +162,7 @@ impl Collector {
     }
 
     async fn watch_version(&self, kind: &Kind, seen: &mut KnownUids, synced: &watch::Sender<bool>) {
-        let api = request::metadata(self.executor.client(), kind);
+        let api = request::all_namespaces_api(self.executor.client(), kind);
         let mut config = watcher::Config::default();
         if *kind == Kind::of::<Lease>() && self.shares_node_leases.load(Ordering::Relaxed) {
             config = config.fields(&format!("metadata.namespace!={NODE_LEASES}"));
@@ -195,12 +195,12 @@ impl Collector {
         match event {
             watcher::Event::Init => seen.relisted.clear(),
             watcher::Event::InitApply(object) => {
-                let uid = self.observe(kind, &object.metadata);
+                let uid = self.observe_object(kind, &object.metadata);
                 seen.relisted.insert(uid.clone());
                 seen.all.insert(uid);
             }
             watcher::Event::Apply(object) => {
-                let uid = self.observe(kind, &object.metadata);
+                let uid = self.observe_object(kind, &object.metadata);
                 seen.all.insert(uid);
             }
             watcher::Event::Delete(object) => {
@@ -219,10 +219,10 @@ impl Collector {
         false
     }
 
-    fn observe(&self, kind: &Kind, metadata: &ObjectMeta) -> Uid {
-        let node = Node::new(kind, metadata);
+    fn observe_object(&self, kind: &Kind, metadata: &ObjectMeta) -> Uid {
+        let node = GraphNode::new(kind, metadata);
         let uid = node.uid.clone();
-        let affected = self.graph.lock().observe(node);
+        let affected = self.graph.lock().add_or_update(node);
         self.enqueue(affected);
         uid
     }
@@ -288,7 +288,7 @@ impl Collector {
     }
 
     /// Asks the API server whether an owner exists with this UID.
-    async fn look_up_owner(&self, dependent: &Node, owner: &OwnerReference) -> Result<OwnerState, LookupError> {
+    async fn look_up_owner(&self, dependent: &GraphNode, owner: &OwnerReference) -> Result<OwnerState, LookupError> {
         let group = owner.api_version.split_once('/').map_or("", |(group, _)| group);
         let (kind, namespaced) = {
             let discovered = self.discovered.read();
@@ -320,7 +320,7 @@ impl Collector {
 }
 
 /// Returns the owners to look up before planning, each with its state in the graph.
-fn unverified_owners(graph: &Graph, node: &Node) -> Vec<(OwnerReference, OwnerState)> {
+fn unverified_owners(graph: &Graph, node: &GraphNode) -> Vec<(OwnerReference, OwnerState)> {
     // Pods are numerous, so an observed deletion of their owner is trusted, as upstream does for all kinds.
     let is_pod = node.target.kind == Kind::of::<Pod>();
     let unverified = |owner: &OwnerReference| match graph.owner_state(node, owner) {
@@ -332,7 +332,7 @@ fn unverified_owners(graph: &Graph, node: &Node) -> Vec<(OwnerReference, OwnerSt
 }
 
 /// Returns whether an object needs no work until it or one of its owners changes.
-fn needs_no_work(graph: &Graph, node: &Node) -> bool {
+fn needs_no_work(graph: &Graph, node: &GraphNode) -> bool {
     let is_present = |owner| graph.owner_state(node, owner) == OwnerState::Present;
     // A cluster-scoped object may need an Event about a namespaced owner.
     !node.deleting && node.target.namespace.is_some() && node.owners.iter().all(is_present)
@@ -384,9 +384,9 @@ mod tests {
     fn the_owners_of_a_terminating_object_are_not_looked_up() {
         let owners = json!([{"apiVersion": "no.io/v1", "kind": "X", "name": "o", "uid": "o"}]);
         let meta = serde_json::from_value(json!({"uid": "d", "ownerReferences": owners})).expect("metadata");
-        let owned = Node::new(&Kind::of::<Pod>(), &meta);
+        let owned = GraphNode::new(&Kind::of::<Pod>(), &meta);
         assert_eq!(unverified_owners(&Graph::default(), &owned), [(owned.owners[0].clone(), OwnerState::Unknown)]);
-        assert!(unverified_owners(&Graph::default(), &Node { deleting: true, ..owned }).is_empty());
+        assert!(unverified_owners(&Graph::default(), &GraphNode { deleting: true, ..owned }).is_empty());
     }
 
     #[tokio::test]
@@ -404,8 +404,8 @@ mod tests {
                 let collector = Collector::new(executor, testing::work(), Arc::default(), None);
                 let pods = ApiResourceInfo { kind: Kind::of::<Pod>(), namespaced: true, verbs: Vec::new() };
                 collector.discovered.write().kinds.insert("pods.".to_owned(), pods);
-                collector.observe(&Kind::of::<Pod>(), &owner);
-                collector.observe(&Kind::of::<PersistentVolumeClaim>(), &claim);
+                collector.observe_object(&Kind::of::<Pod>(), &owner);
+                collector.observe_object(&Kind::of::<PersistentVolumeClaim>(), &claim);
                 if is_gone {
                     collector.remove("owner", Graph::mark_deleted);
                 }

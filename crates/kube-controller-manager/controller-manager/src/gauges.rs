@@ -3,7 +3,7 @@
 
 use std::sync::{Arc, Weak};
 
-use controllers::gauges::{self, Observed};
+use controllers::gauges::{self, ObservedState};
 use parking_lot::Mutex;
 use prometheus_client::collector::Collector;
 use prometheus_client::encoding::{DescriptorEncoder, EncodeMetric};
@@ -40,7 +40,7 @@ impl Collector for Gauges {
         let running = crate::controllers::names()
             .into_iter()
             .filter(|(name, alias)| self.flags.enables(name, alias) && !self.flags.is_gated_off(name));
-        let observed = Observed {
+        let observed = ObservedState {
             nodes: caches.nodes.list(),
             volumes: caches.volumes.list(),
             claims: caches.claims.list(),

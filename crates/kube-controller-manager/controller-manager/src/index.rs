@@ -48,7 +48,7 @@ impl<K: Object> Index<K> {
         if from.is_empty() && to.is_empty() {
             return;
         }
-        let cached = cache.cached(change.object());
+        let cached = cache.index_handle(change.object());
         let mut buckets = self.buckets.write();
         for left in from.difference(&to) {
             if buckets.get_mut(left).is_some_and(|objects| objects.remove(&cached) && objects.is_empty()) {
@@ -70,7 +70,7 @@ impl<K: Object> Index<K> {
     }
 
     /// Returns the names of the buckets that are not empty.
-    pub fn names(&self) -> Vec<String> {
+    pub fn bucket_keys(&self) -> Vec<String> {
         self.buckets.read().keys().cloned().collect()
     }
 }

@@ -36,7 +36,7 @@ impl<K: Object> OwnerIndex<K> {
         self.by_owner.get(uid)
     }
 
-    pub fn candidates(&self, uid: &str, namespace: &str) -> Vec<Arc<K>> {
+    pub fn owned_and_orphans(&self, uid: &str, namespace: &str) -> Vec<Arc<K>> {
         let mut all = self.of(uid);
         all.extend(self.orphans.get(namespace));
         all
@@ -63,7 +63,7 @@ impl Indexes {
             pods_by_node: Index::new(&mut informers.pods, node),
             labels: LabelIndex::new(informers),
             pods_by_claim: Index::new(&mut informers.pods, |pod| {
-                Vec::from_iter(protection::claims(pod).map(|name| format!("{}/{name}", pod.namespace())))
+                Vec::from_iter(protection::pvc_names(pod).map(|name| format!("{}/{name}", pod.namespace())))
             }),
             replica_sets: OwnerIndex::new(&mut informers.replica_sets),
             revisions: OwnerIndex::new(&mut informers.controller_revisions),

@@ -41,7 +41,7 @@ use k8s_openapi::api::storagemigration::v1::StorageVersionMigration;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use serde::de::DeserializeOwned;
 
-use crate::expectations::{CachedVersion, Written};
+use crate::expectations::{AcceptedWrite, CachedVersion};
 
 /// The only namespace whose Leases are cached. Others are used for leader election, and change constantly.
 pub const NODE_LEASES: &str = "kube-node-lease";
@@ -60,15 +60,22 @@ const METADATA: (&str, Fields) = ("metadata", Fields::Except(&[("managedFields",
 /// Skips the decoding of the largest fields that [`controllers::pods::trim`] removes.
 const POD_FIELDS: Fields = {
     use Fields::{All, Except, None, Only};
-    const CONTAINER: Fields = Only(&[("name", All), ("ports", All), ("resources", All), ("restartPolicy", All)]);
-    const VOLUME: Fields = Except(&[("configMap", None), ("projected", None), ("secret", None)]);
+    const CONTAINER_FIELDS: Fields = Only(&[("name", All), ("ports", All), ("resources", All), ("restartPolicy", All)]);
+    const VOLUME_FIELDS: Fields = Except(&[("configMap", None), ("projected", None), ("secret", None)]);
     // Container IDs are random and do not compress, so they would take much of a cached pod's memory.
-    const STATUS: Fields =
+    const STATUS_FIELDS: Fields =
         Except(&[("containerID", None), ("image", None), ("imageID", None), ("user", None), ("volumeMounts", None)]);
     Except(&[
         METADATA,
-        ("spec", Except(&[("containers", CONTAINER), ("initContainers", CONTAINER), ("volumes", VOLUME)])),
-        ("status", Except(&[("containerStatuses", STATUS), ("initContainerStatuses", STATUS)])),
+        (
+            "spec",
+            Except(&[
+                ("containers", CONTAINER_FIELDS),
+                ("initContainers", CONTAINER_FIELDS),
+                ("volumes", VOLUME_FIELDS),
+            ]),
+        ),
+        ("status", Except(&[("containerStatuses", STATUS_FIELDS), ("initContainerStatuses", STATUS_FIELDS)])),
     ])
 };
 
@@ -99,10 +106,10 @@ impl<K> Object for K where
 
 /// Read access to the cache of one kind. It is empty while the kind is not served.
 pub struct Cache<K> {
-    inner: Arc<Inner<K>>,
+    inner: Arc<CacheState<K>>,
 }
 
-struct Inner<K> {
+struct CacheState<K> {
     informer: OnceLock<Informer<K>>,
     /// The API and the stop token of the informer.
     source: OnceLock<(Api<K>, CancellationToken)>,
@@ -121,7 +128,7 @@ impl<K> Clone for Cache<K> {
 impl<K: Object> Cache<K> {
     fn new(name: Option<&'static str>) -> Self {
         Self {
-            inner: Arc::new(Inner {
+            inner: Arc::new(CacheState {
                 informer: OnceLock::new(),
                 source: OnceLock::new(),
                 newest: AtomicU64::new(0),
@@ -135,7 +142,7 @@ impl<K: Object> Cache<K> {
     }
 
     /// Returns a handle for an index. Call it from a handler, with the new object of the change.
-    pub fn cached(&self, object: &Arc<K>) -> Cached<K> {
+    pub fn index_handle(&self, object: &Arc<K>) -> Cached<K> {
         self.inner.informer.get().and_then(|informer| informer.cached(object)).unwrap_or_else(|| object.clone().into())
     }
 
@@ -161,14 +168,14 @@ impl<K: Object> Cache<K> {
 
     pub async fn catch_up(&self, revision: u64) {
         if let Some(informer) = self.inner.informer.get() {
-            informer.catch_up(revision).await;
+            informer.wait_for_revision(revision).await;
         }
     }
 
     /// Sends a list request and, if the server answers within `tolerance`, brings the cache up to date.
     ///
     /// Catching up stops the watch until a list succeeds, so on an overloaded server it would freeze the cache.
-    pub async fn catch_up_if_responsive(&self, tolerance: Duration) {
+    pub async fn refresh_if_responsive(&self, tolerance: Duration) {
         /// Longer than the API server's default `--request-timeout`.
         const TIMEOUT: Duration = Duration::from_secs(70);
         const RETRY: Duration = Duration::from_secs(1);
@@ -181,7 +188,7 @@ impl<K: Object> Cache<K> {
         };
         token.run_until_cancelled(answered).await;
         if started.elapsed() <= tolerance {
-            self.catch_up(client::informer::LATEST).await;
+            self.catch_up(client::informer::LATEST_REVISION).await;
         }
     }
 }
@@ -253,13 +260,13 @@ impl<K: Object> StartInformer for Source<K> {
 
     fn start(self: Box<Self>, client: &Client, token: &CancellationToken) {
         let Self { cache, handlers, api, config, trim, fields, is_packed } = *self;
-        let builder = Informer::builder(api(client), config).fields(fields).trim(move |object: &mut K| {
+        let builder = Informer::builder(api(client), config).keep_fields(fields).trim(move |object: &mut K| {
             let managers = &mut <K as k8s_openapi::Metadata>::metadata_mut(object).managed_fields;
             let of_service = managers.take().filter(|_| <K as k8s_openapi::Resource>::KIND == "Service");
             *managers = of_service.and_then(controllers::balancer::external::ingress_manager);
             trim(object);
         });
-        let builder = if is_packed { builder.packed() } else { builder };
+        let builder = if is_packed { builder.compressed() } else { builder };
         cache.inner.source.get_or_init(|| (api(client), token.clone()));
         let handler_cache = cache.clone();
         let dispatch = move |change: &Change<K>| {
@@ -321,7 +328,7 @@ macro_rules! informers {
             }
 
             /// Whether a write is visible in the caches. True for a kind that is not cached.
-            pub fn has_observed(&self, write: &Written) -> bool {
+            pub fn has_observed(&self, write: &AcceptedWrite) -> bool {
                 let kind = &write.kind;
                 $(if kind.kind == <$kind as k8s_openapi::Resource>::KIND
                     && kind.group == <$kind as k8s_openapi::Resource>::GROUP
@@ -387,7 +394,7 @@ informers! {
     ip_addresses: IPAddress = Source::new(),
 }
 
-fn is_write_visible<K: Object>(cache: &Cache<K>, write: &Written) -> Option<bool> {
+fn is_write_visible<K: Object>(cache: &Cache<K>, write: &AcceptedWrite) -> Option<bool> {
     let informer = cache.inner.informer.get().filter(|_| cache.inner.name.is_none_or(|name| name == write.key.name))?;
     let seen = |object: Arc<K>| CachedVersion {
         uid: object.uid().to_owned(),
@@ -397,7 +404,7 @@ fn is_write_visible<K: Object>(cache: &Cache<K>, write: &Written) -> Option<bool
     let is_visible =
         || write.is_visible(cache.get(&write.key).map(seen).as_ref(), cache.inner.newest.load(Ordering::Acquire));
     // Wait until the informer is idle: indexes lag behind the cache, and a list is not ordered by resourceVersion.
-    Some(informer.settled(is_visible).unwrap_or(false))
+    Some(informer.after_handlers(is_visible).unwrap_or(false))
 }
 
 /// The informers whose kinds have not appeared in discovery yet.
@@ -479,7 +486,7 @@ mod tests {
         let cache = source.cache.clone();
         Box::new(source).start(&Client::new(service, "default"), &CancellationToken::new());
         cache.catch_up(0).await;
-        let check = cache.catch_up_if_responsive(Duration::from_secs(5));
+        let check = cache.refresh_if_responsive(Duration::from_secs(5));
         assert!(tokio::time::timeout(Duration::from_secs(60), check).await.is_err());
         assert_eq!(cache.count(), 1);
     }

@@ -49,7 +49,7 @@ impl LabelIndex {
     }
 
     /// Returns at least the pods that have all `required` labels. The caller applies the whole selector.
-    pub fn candidates<'a>(&self, namespace: &str, required: impl IntoIterator<Item = Label<'a>>) -> Vec<Arc<Pod>> {
+    pub fn candidate_pods<'a>(&self, namespace: &str, required: impl IntoIterator<Item = Label<'a>>) -> Vec<Arc<Pod>> {
         match required.into_iter().map(|label| label_key(namespace, label)).min_by_key(|name| self.pods.count(name)) {
             Some(smallest) => self.pods.get(&smallest),
             None => self.all_pods.list_in(namespace),
@@ -59,7 +59,7 @@ impl LabelIndex {
     /// Returns the pods that a Service selects, sorted by name.
     pub fn pods_of(&self, service: &Service) -> Vec<Arc<Pod>> {
         let Some(selector) = service_pods::managed_selector(service) else { return Vec::new() };
-        let mut pods = self.candidates(service.namespace(), selector);
+        let mut pods = self.candidate_pods(service.namespace(), selector);
         pods.retain(|pod| service_pods::selects(service, pod));
         pods.sort_by(|a, b| a.name().cmp(b.name()));
         pods

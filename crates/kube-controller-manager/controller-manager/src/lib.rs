@@ -35,7 +35,7 @@ mod work;
 use std::sync::Arc;
 
 use clap::CommandFactory as _;
-use client::connect::connect_at;
+use client::connect::connect_with_master;
 use client::leader::{self, Election};
 use daemon::CancellationToken;
 use daemon::health::Health;
@@ -80,9 +80,9 @@ fn validated_flags(mut args: Args) -> anyhow::Result<Flags> {
 
 async fn run_controllers(args: Args, token: CancellationToken) -> anyhow::Result<()> {
     let flags = validated_flags(args)?;
-    let trusted = client::in_cluster::unless_kubeconfig(&flags.kubeconfig)?.settings.ca;
+    let trusted = client::in_cluster::kubeconfig_or_in_cluster(&flags.kubeconfig)?.settings.ca;
     let flags = Arc::new(flags.with_default_root_ca(&trusted));
-    let client = connect_at(&flags.kubeconfig, &flags.master, NAME)?;
+    let client = connect_with_master(&flags.kubeconfig, &flags.master, NAME)?;
     let as_accounts = || client::Accounts::connect(&flags.kubeconfig, &flags.master, NAME, KUBE_SYSTEM, client.clone());
     let accounts = flags.use_service_account_credentials.then(as_accounts).transpose()?;
     let health = Health::new();
@@ -97,9 +97,9 @@ async fn run_controllers(args: Args, token: CancellationToken) -> anyhow::Result
     }
     let candidate = flags.candidacy.candidate();
     let election = Election { tenure: manager.tenure.clone(), ..election(&flags, candidate.identity.clone()) };
-    while let Some(Some(standby)) = token.run_until_cancelled(manager.stand_by(&token)).await {
-        let work = |leading| standby.take_over(leading);
-        leader::run(client.clone(), election.clone(), candidate.solo_lease_duration, standby.term(), work).await;
+    while let Some(Some(standby)) = token.run_until_cancelled(manager.start_standby(&token)).await {
+        let work = |leading| standby.run_as_leader(leading);
+        leader::run(client.clone(), election.clone(), candidate.solo_lease_duration, standby.term_token(), work).await;
         if token.is_cancelled() {
             // Freeing the caches of a large cluster would take longer than the rest of the shutdown.
             std::mem::forget(standby);

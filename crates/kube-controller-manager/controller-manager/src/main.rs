@@ -1,7 +1,7 @@
 //! The `kube-controller-manager` binary.
 
 use controller_manager::flags::Args;
-use daemon::flags::Validatable;
+use daemon::flags::WithValidateOnly;
 use tikv_jemallocator::Jemalloc;
 use zeroizing_alloc::ZeroAlloc;
 
@@ -12,13 +12,13 @@ static ALLOCATOR: ZeroAlloc<Jemalloc> = ZeroAlloc(Jemalloc);
 
 #[tokio::main]
 async fn main() -> anyhow::Result<()> {
-    let Validatable::<Args> { line: args, validate_only, .. } = daemon::empty_flags::parse();
+    let WithValidateOnly::<Args> { line: args, validate_only, .. } = daemon::empty_flags::parse();
     daemon::telemetry::init(&args.log);
     daemon::core_dump::omit_memory();
     if validate_only {
         return controller_manager::validate(args);
     }
-    daemon::emulation::report(args.features().version());
+    daemon::emulation::set_reported_version(args.features().version());
     let token = daemon::shutdown::token()?;
     Box::pin(controller_manager::run(args, token)).await?;
     client::recorder::flush().await;

@@ -6,12 +6,12 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use client::informer::LATEST;
+use client::informer::LATEST_REVISION;
 use client::kube::Client;
-use client::leader::Tenure;
+use client::leader::LeadershipDeadline;
 use client::queue::Outcome;
 use client::{Key, Recorder};
-use controllers::autoscaler::replicas::WarmUp;
+use controllers::autoscaler::replicas::CpuWarmUp;
 use daemon::CancellationToken;
 use daemon::health::Health;
 use futures::future::{BoxFuture, FutureExt as _};
@@ -19,7 +19,7 @@ use jiff::Timestamp;
 use tokio::sync::Notify;
 use tokio::task::JoinSet;
 
-use crate::autoscaler::{self, Autoscalers};
+use crate::autoscaler::{self, HpaController};
 use crate::controllers::{Built, Row, Setup, TABLE};
 use crate::discovery_loop::DiscoveryLoop;
 use crate::executor::Executor;
@@ -32,35 +32,35 @@ use crate::informers::{Caches, Informers};
 use crate::names::{AUTOSCALER, GARBAGE_COLLECTOR, MIGRATOR, NAMESPACE};
 use crate::namespace::{self, Namespaces};
 use crate::object_counts::ObjectCounts;
-use crate::samples::Samples;
+use crate::samples::SampleRecorder;
 use crate::storage_migration::{self, Migrator};
-use crate::work::{Clock, Metrics, Runner, WorkQueue};
+use crate::work::{Clock, ControllerRunner, Metrics, WorkQueue};
 
 /// Keys of deleted objects accumulate in a standby's queues. The standby restarts with empty queues once they hold
 /// twice their initial number of keys plus this many.
-const MAX_EXTRA_KEYS: usize = 100_000;
+const MAX_STANDBY_QUEUE_GROWTH: usize = 100_000;
 const QUEUE_CHECK_INTERVAL: Duration = Duration::from_secs(60);
 
 /// Returns the client of a ServiceAccount, given its name.
-type Accounts = Box<dyn Fn(&str) -> Client + Send + Sync>;
+type AccountClientFactory = Box<dyn Fn(&str) -> Client + Send + Sync>;
 
 pub struct Manager {
     client: Client,
     flags: Arc<Flags>,
     metrics: Metrics,
-    samples: Samples,
+    samples: SampleRecorder,
     gauges: Gauges,
     clock: Clock,
     /// Whether the caches have synced at least once.
     has_synced: Arc<AtomicBool>,
     /// The controllers' ServiceAccount clients. Without them, all use the manager's client.
-    accounts: Option<Accounts>,
+    accounts: Option<AccountClientFactory>,
     /// How long leadership is valid. Leader election extends it.
-    pub tenure: Tenure,
+    pub tenure: LeadershipDeadline,
 }
 
 /// Controllers that are built but have no workers yet. Their caches are kept current until this is dropped.
-pub struct Standby<'a> {
+pub struct StandbyControllers<'a> {
     manager: &'a Manager,
     caches: Caches,
     pools: Vec<WorkerPool>,
@@ -77,7 +77,7 @@ type WorkerPool = Box<dyn Fn() -> BoxFuture<'static, ()> + Send + Sync>;
 impl Manager {
     pub fn new(client: Client, flags: Arc<Flags>, health: &Health) -> Self {
         let metrics = Metrics::register(health.metrics());
-        let samples = Samples::register(health.metrics());
+        let samples = SampleRecorder::register(health.metrics());
         let gauges = Gauges::register(health.metrics(), flags.clone());
         let has_synced = Arc::new(AtomicBool::new(false));
         let seen = has_synced.clone();
@@ -93,14 +93,14 @@ impl Manager {
             gauges,
             clock: Timestamp::now,
             accounts: None,
-            tenure: Tenure::default(),
+            tenure: LeadershipDeadline::default(),
         }
     }
 
     /// Makes each controller use its own ServiceAccount.
     #[must_use]
     pub fn with_accounts(self, accounts: Option<impl Fn(&str) -> Client + Send + Sync + 'static>) -> Self {
-        Self { accounts: accounts.map(|of| Box::new(of) as Accounts), ..self }
+        Self { accounts: accounts.map(|of| Box::new(of) as AccountClientFactory), ..self }
     }
 
     /// Replaces the system clock, for simulations.
@@ -111,18 +111,18 @@ impl Manager {
 
     /// Runs the controllers without leader election, until the token is cancelled. Requests in flight are completed.
     pub async fn run(&self, token: CancellationToken) {
-        if let Some(standby) = self.stand_by(&token).await {
+        if let Some(standby) = self.start_standby(&token).await {
             standby.run_workers(0).await;
         }
     }
 
     /// Starts the informers. Returns `None` if the token is cancelled first.
-    pub async fn stand_by(&self, token: &CancellationToken) -> Option<Standby<'_>> {
+    pub async fn start_standby(&self, token: &CancellationToken) -> Option<StandbyControllers<'_>> {
         self.samples.mute(true);
         let (mut informers, term, watching) = (Informers::default(), token.child_token(), CancellationToken::new());
         let (client, rediscover) = (self.client.clone(), Arc::new(Notify::new()));
         let counted = Arc::new(ObjectCounts::new(client.clone(), rediscover.clone(), watching.clone()));
-        let mut standby = Standby {
+        let mut standby = StandbyControllers {
             manager: self,
             caches: informers.caches(),
             pools: Vec::new(),
@@ -131,10 +131,10 @@ impl Manager {
             watching: watching.clone(),
         };
         let indexes = Indexes::new(&mut informers);
-        standby.add_table(&mut informers, &indexes, &counted);
+        standby.add_table_controllers(&mut informers, &indexes, &counted);
         standby.add_autoscalers(&mut informers, &indexes);
         standby.add_migrator(&mut informers);
-        let emptied = standby.add_namespaces(&mut informers);
+        let emptied = standby.add_namespace_controller(&mut informers);
         let collector = standby.add_collector(&rediscover, emptied);
         if let Some(collector) = &collector {
             collector.share_informers(&mut informers);
@@ -145,7 +145,8 @@ impl Manager {
                 DiscoveryLoop { client, samples, pending, counted, collector, rediscover, watching }.start().boxed(),
             )
             .await?;
-        let (caches, monitor) = (standby.caches.clone(), limit_standby_queues(self.metrics.clone(), standby.term()));
+        let (caches, monitor) =
+            (standby.caches.clone(), limit_standby_queues(self.metrics.clone(), standby.term_token()));
         let has_synced = self.has_synced.clone();
         let monitor = async move {
             caches.catch_up(0).await;
@@ -161,17 +162,17 @@ impl Manager {
     }
 }
 
-impl Standby<'_> {
+impl StandbyControllers<'_> {
     /// Returns a token that is cancelled when this standby must be replaced.
-    pub(crate) fn term(&self) -> CancellationToken {
+    pub(crate) fn term_token(&self) -> CancellationToken {
         self.term.clone()
     }
 
     /// Like [`Manager::run`], but first waits until the caches have the previous leader's writes, to avoid duplicate
     /// pods.
-    pub async fn take_over(&self, leading: CancellationToken) {
+    pub async fn run_as_leader(&self, leading: CancellationToken) {
         let end = self.term.run_until_cancelled(leading.cancelled()).map(|_| self.term.cancel());
-        tokio::join!(self.run_workers(LATEST), end);
+        tokio::join!(self.run_workers(LATEST_REVISION), end);
     }
 
     async fn run_workers(&self, revision: u64) {
@@ -195,7 +196,7 @@ impl Standby<'_> {
         let client = accounts.map_or_else(|| own.clone(), |accounts| accounts(account));
         Executor::new(client.clone(), own.clone(), Recorder::new(client, component, None))
             .with_rate(flags.writes.rate())
-            .until(self.term(), self.manager.tenure.clone())
+            .while_leading(self.term_token(), self.manager.tenure.clone())
     }
 
     fn pool<T, Fut>(
@@ -209,25 +210,25 @@ impl Standby<'_> {
         T: Send + Sync + 'static,
         Fut: Future<Output = Outcome> + Send + 'static,
     {
-        let term = self.term();
+        let term = self.term_token();
         Box::new(move || {
             let (work, term, controller) = (work.clone(), term.clone(), controller.clone());
             async move { work.run(workers, &term, move |key| sync(controller.clone(), key)).await }.boxed()
         })
     }
 
-    fn add_table(&mut self, informers: &mut Informers, indexes: &Indexes, counted: &Arc<ObjectCounts>) {
+    fn add_table_controllers(&mut self, informers: &mut Informers, indexes: &Indexes, counted: &Arc<ObjectCounts>) {
         let Manager { flags, metrics, samples, .. } = self.manager;
         let (indexes, caches) = (indexes.clone(), self.caches.clone());
         let mut setup = Setup { informers, caches, indexes, flags, metrics, samples, counted };
         for row in TABLE.iter().filter(|row| flags.enables(row.name, row.alias)) {
-            self.add_row(row, (row.build)(&mut setup));
+            self.add_controller(row, (row.build)(&mut setup));
         }
     }
 
-    fn add_row(&mut self, row: &Row, built: Built) {
+    fn add_controller(&mut self, row: &Row, built: Built) {
         let Built { work, workers, controller, reads_secrets, skips } = built;
-        let runner = Runner {
+        let runner = ControllerRunner {
             name: row.name,
             controller,
             skips,
@@ -239,15 +240,15 @@ impl Standby<'_> {
             samples: self.manager.samples.clone(),
             clock: self.manager.clock,
         };
-        let pool = self.pool(work, workers, Arc::new(runner), Runner::sync);
+        let pool = self.pool(work, workers, Arc::new(runner), ControllerRunner::sync);
         if reads_secrets { self.secret_pools.push(pool) } else { self.pools.push(pool) }
     }
 
-    fn add_namespaces(&mut self, informers: &mut Informers) -> Option<namespace::Wake> {
+    fn add_namespace_controller(&mut self, informers: &mut Informers) -> Option<namespace::Wake> {
         let &Manager { ref flags, ref metrics, clock, .. } = self.manager;
         flags.enables(NAMESPACE.0, NAMESPACE.1).then(|| {
             let work = WorkQueue::new("namespace", metrics);
-            namespace::watch(informers, &self.caches, &work, clock);
+            namespace::enqueue_on_change(informers, &self.caches, &work, clock);
             let (executor, caches) = (self.executor(NAMESPACE.0, NAMESPACE.0), self.caches.clone());
             let namespaces =
                 Arc::new(Namespaces { executor, caches, clock, gc_reports_deletions: self.manager.runs_gc() });
@@ -262,14 +263,14 @@ impl Standby<'_> {
             return;
         }
         let work = WorkQueue::new("horizontalpodautoscaler", metrics);
-        autoscaler::watch(informers, &work);
-        let autoscalers = Autoscalers {
+        autoscaler::enqueue_on_change(informers, &work);
+        let autoscalers = HpaController {
             executor: self.executor("horizontal-pod-autoscaler", "horizontal-pod-autoscaler"),
             caches: self.caches.clone(),
             labels: indexes.labels.clone(),
             period: flags.horizontal_pod_autoscaler_sync_period,
             tolerance: flags.horizontal_pod_autoscaler_tolerance,
-            warm_up: WarmUp {
+            warm_up: CpuWarmUp {
                 period: flags.horizontal_pod_autoscaler_cpu_initialization_period,
                 readiness_delay: flags.horizontal_pod_autoscaler_initial_readiness_delay,
             },
@@ -280,7 +281,7 @@ impl Standby<'_> {
             known: Default::default(),
         };
         let workers = flags.concurrent_horizontal_pod_autoscaler_syncs;
-        self.pools.push(self.pool(work, workers, Arc::new(autoscalers), Autoscalers::sync));
+        self.pools.push(self.pool(work, workers, Arc::new(autoscalers), HpaController::sync));
     }
 
     fn add_migrator(&mut self, informers: &mut Informers) {
@@ -289,7 +290,7 @@ impl Standby<'_> {
             return;
         }
         let work = WorkQueue::new(MIGRATOR.0, metrics);
-        storage_migration::watch(informers, &work);
+        storage_migration::enqueue_on_change(informers, &work);
         let migrator = Arc::new(Migrator::new(self.executor(MIGRATOR.0, MIGRATOR.0), *clock));
         self.pools.push(self.pool(work, storage_migration::WORKERS, migrator, Migrator::sync));
     }
@@ -300,7 +301,7 @@ impl Standby<'_> {
             let executor = self.executor(GARBAGE_COLLECTOR.0, "generic-garbage-collector");
             let collector = Collector::new(executor, work.clone(), rediscover.clone(), emptied);
             let pool = self.pool(work, self.manager.flags.concurrent_gc_syncs, collector.clone(), Collector::sync);
-            let (term, lists) = (self.term(), collector.clone());
+            let (term, lists) = (self.term_token(), collector.clone());
             self.pools.push(Box::new(move || {
                 let (listed, work) = (term.clone().run_until_cancelled_owned(lists.clone().synced()), pool());
                 listed.then(|_| work).boxed()
@@ -310,7 +311,7 @@ impl Standby<'_> {
     }
 }
 
-impl Drop for Standby<'_> {
+impl Drop for StandbyControllers<'_> {
     fn drop(&mut self) {
         self.watching.cancel();
     }
@@ -321,8 +322,8 @@ async fn limit_standby_queues(queues: Metrics, term: CancellationToken) {
     let mut first = None;
     loop {
         tokio::time::sleep(QUEUE_CHECK_INTERVAL).await;
-        let Some(keys) = queues.held_keys() else { return };
-        if keys > 2 * *first.get_or_insert(keys) + MAX_EXTRA_KEYS {
+        let Some(keys) = queues.standby_key_count() else { return };
+        if keys > 2 * *first.get_or_insert(keys) + MAX_STANDBY_QUEUE_GROWTH {
             tracing::info!(keys, "standby work queues grew too large; restarting with empty queues");
             return term.cancel();
         }
@@ -338,9 +339,11 @@ mod tests {
         let (queues, term) = (Metrics::register(Health::new().metrics()), CancellationToken::new());
         let work = WorkQueue::new("job", &queues);
         tokio::spawn(limit_standby_queues(queues, term.clone()));
-        for (keys, is_over) in
-            [(0..10, false), (10..MAX_EXTRA_KEYS + 20, false), (MAX_EXTRA_KEYS..MAX_EXTRA_KEYS + 21, true)]
-        {
+        for (keys, is_over) in [
+            (0..10, false),
+            (10..MAX_STANDBY_QUEUE_GROWTH + 20, false),
+            (MAX_STANDBY_QUEUE_GROWTH..MAX_STANDBY_QUEUE_GROWTH + 21, true),
+        ] {
             keys.for_each(|name| work.add(Key::new("", &name.to_string())));
             assert_eq!(tokio::time::timeout(2 * QUEUE_CHECK_INTERVAL, term.cancelled()).await.is_ok(), is_over);
         }

@@ -6,7 +6,7 @@ pub const MIGRATOR: (&str, &str) = (crate::storage_migration::NAME, "svm");
 pub const GARBAGE_COLLECTOR: (&str, &str) = ("garbage-collector-controller", "garbagecollector");
 
 /// The controllers that need a feature gate, by name and alias.
-pub const GATED: &[(&[&str], features::Gate)] = &[
+pub const FEATURE_GATED_CONTROLLERS: &[(&[&str], features::Gate)] = &[
     (&["kube-apiserver-serving-clustertrustbundle-publisher-controller"], features::Gate::ClusterTrustBundle),
     (&["podcertificaterequest-cleaner-controller"], features::Gate::PodCertificateRequest),
     (&[MIGRATOR.0, MIGRATOR.1], features::Gate::StorageVersionMigrator),

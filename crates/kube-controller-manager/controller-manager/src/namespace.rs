@@ -26,11 +26,11 @@ use crate::work::{Clock, WorkQueue};
 const GRACE_PERIOD: Duration = Duration::from_secs(5);
 /// The bounds of the interval at which a namespace with remaining content is synced. It grows with the time since the
 /// deletion.
-const FIRST_WAIT: Duration = Duration::from_millis(100);
-const LONGEST_WAIT: Duration = Duration::from_secs(5);
+const MIN_RESYNC_DELAY: Duration = Duration::from_millis(100);
+const MAX_RESYNC_DELAY: Duration = Duration::from_secs(5);
 /// The upper bound if the garbage collector reports deletions. Polling is then needed only for kinds that cannot be
 /// watched.
-const LONGEST_WAIT_WITH_GC: Duration = Duration::from_secs(300);
+const MAX_RESYNC_DELAY_WITH_GC: Duration = Duration::from_secs(300);
 /// The Accept header that asks for metadata only.
 const ACCEPT_METADATA: &str = "application/json;as=PartialObjectMetadataList;g=meta.k8s.io;v=v1,application/json";
 
@@ -44,11 +44,11 @@ pub struct Namespaces {
 
 #[derive(Deserialize)]
 struct MetadataList {
-    items: Option<Vec<Item>>,
+    items: Option<Vec<ListItem>>,
 }
 
 #[derive(Deserialize)]
-struct Item {
+struct ListItem {
     metadata: ItemMeta,
 }
 
@@ -62,7 +62,7 @@ struct ItemMeta {
 }
 
 /// Queues a terminating namespace when it changes, or when one of its pods is deleted.
-pub fn watch(informers: &mut Informers, caches: &Caches, work: &WorkQueue, clock: Clock) {
+pub fn enqueue_on_change(informers: &mut Informers, caches: &Caches, work: &WorkQueue, clock: Clock) {
     let queue = work.clone();
     informers.namespaces.on_change(move |change| {
         if change.object().deleting() && !matches!(change, Change::Deleted(_)) {
@@ -86,7 +86,7 @@ pub fn deletion_handler(caches: &Caches, work: &WorkQueue, clock: Clock) -> Wake
         let key = Key::new("", name);
         // The delay batches consecutive deletions into one sync.
         if let Some(namespace) = namespaces.get(&key).filter(|namespace| namespace.deleting()) {
-            work.add_after(key, resync_delay(&namespace, clock()).min(LONGEST_WAIT));
+            work.add_after(key, resync_delay(&namespace, clock()).min(MAX_RESYNC_DELAY));
         }
     })
 }
@@ -131,7 +131,7 @@ impl Namespaces {
         let can_wait_longer =
             self.gc_reports_deletions && result.discovery_error.is_none() && result.delete_error.is_none();
         let wait = resync_delay(namespace, now)
-            .clamp(FIRST_WAIT, if can_wait_longer { LONGEST_WAIT_WITH_GC } else { LONGEST_WAIT });
+            .clamp(MIN_RESYNC_DELAY, if can_wait_longer { MAX_RESYNC_DELAY_WITH_GC } else { MAX_RESYNC_DELAY });
         if result.is_empty() { Outcome::Done } else { Outcome::After(wait) }
     }
 
@@ -187,11 +187,11 @@ impl Namespaces {
         }
         // A pass over all kinds can outlast a restore, or this instance's leadership.
         if self.is_terminating(namespace).await? {
-            delete_found(client, &collection, found, served.supports(&["deletecollection"])).await?;
+            delete_listed_items(client, &collection, found, served.supports(&["deletecollection"])).await?;
         }
         let remaining = list(client, &collection).await?;
         if !remaining.is_empty() {
-            result.remaining.insert(discovery::name(&served.kind), remaining.len());
+            result.remaining.insert(discovery::group_resource(&served.kind), remaining.len());
         }
         for finalizer in remaining.into_iter().flat_map(|item| item.metadata.finalizers) {
             *result.finalizers.entry(finalizer).or_default() += 1;
@@ -206,10 +206,10 @@ fn discovery_error(errors: &[String]) -> Option<String> {
 }
 
 /// Uses `deletecollection` if `at_once`. Falls back to single deletions if the server rejects it despite discovery.
-async fn delete_found(
+async fn delete_listed_items(
     client: &Client,
     collection: &Target,
-    found: Vec<Item>,
+    found: Vec<ListItem>,
     use_delete_collection: bool,
 ) -> Result<(), kube::Error> {
     if use_delete_collection {
@@ -234,7 +234,7 @@ async fn delete(client: &Client, target: &Target, uid: Option<String>) -> Result
     client.request::<serde_json::Value>(request).await.map(drop)
 }
 
-async fn list(client: &Client, collection: &Target) -> Result<Vec<Item>, kube::Error> {
+async fn list(client: &Client, collection: &Target) -> Result<Vec<ListItem>, kube::Error> {
     let request = Request::get(request::path(collection, None))
         .header(http::header::ACCEPT, ACCEPT_METADATA)
         .body(Vec::new())
@@ -295,8 +295,10 @@ mod tests {
                 let status = json!({"status": "Failure", "code": code}).to_string();
                 std::future::ready(http::Response::builder().status(code).body(Body::from(status.into_bytes())))
             });
-            let found = vec![Item { metadata: ItemMeta { name: "a".to_owned(), uid: None, finalizers: Vec::new() } }];
-            let done = delete_found(&Client::new(service, "default"), &Target::of(&Pod::default()), found, true).await;
+            let found =
+                vec![ListItem { metadata: ItemMeta { name: "a".to_owned(), uid: None, finalizers: Vec::new() } }];
+            let done =
+                delete_listed_items(&Client::new(service, "default"), &Target::of(&Pod::default()), found, true).await;
             assert_eq!((done.is_ok(), paths.try_iter().count()), (is_done, 1 + singly), "{of_all}");
         }
     }

@@ -21,14 +21,14 @@ use crate::request;
 
 type Meta = PartialObjectMeta<DynamicObject>;
 /// Called with a resource and the namespace in which its count may have dropped. An empty namespace means all.
-type Handler = Box<dyn Fn(&str, &str) + Send + Sync>;
+type CountDropHandler = Box<dyn Fn(&str, &str) + Send + Sync>;
 
 pub struct ObjectCounts {
     client: Client,
     token: CancellationToken,
     /// Notified when a quota needs a resource that is not in discovery.
     rediscover: Arc<Notify>,
-    handler: OnceLock<Handler>,
+    handler: OnceLock<CountDropHandler>,
     state: Mutex<State>,
 }
 
@@ -99,7 +99,7 @@ impl ObjectCounts {
     fn watch(self: &Arc<Self>, resource: &str, kind: &Kind) -> CountWatch {
         let token = self.token.child_token();
         let (this, name) = (self.clone(), resource.to_owned());
-        let informer = Informer::builder(request::metadata(&self.client, kind), watcher::Config::default())
+        let informer = Informer::builder(request::all_namespaces_api(&self.client, kind), watcher::Config::default())
             .trim(|object: &mut Meta| {
                 let ObjectMeta { name, namespace, resource_version, .. } = std::mem::take(&mut object.metadata);
                 object.metadata = ObjectMeta { name, namespace, resource_version, ..ObjectMeta::default() };

@@ -10,7 +10,7 @@ use controllers::plan::{Op, Verb};
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
-use crate::expectations::Written;
+use crate::expectations::AcceptedWrite;
 
 /// After this time, the next sync sends the update again, in case the webhook has been removed.
 const EXPIRY: Duration = Duration::from_secs(30);
@@ -22,7 +22,7 @@ type SentUpdate = (u64, u64);
 pub struct RepeatedUpdates(Mutex<HashMap<Key, Vec<(SentUpdate, Instant)>>>);
 
 impl RepeatedUpdates {
-    pub fn suppress(&self, key: &Key, ops: &mut Vec<Op>) {
+    pub fn drop_repeats(&self, key: &Key, ops: &mut Vec<Op>) {
         let mut all = self.0.lock();
         let Some(mut known) = all.remove(key) else { return };
         known.retain(|(sent, since)| since.elapsed() < EXPIRY && ops.iter().any(|op| repeated(op) == Some(*sent)));
@@ -30,7 +30,7 @@ impl RepeatedUpdates {
         all.extend((!known.is_empty()).then(|| (key.clone(), known)));
     }
 
-    pub fn expect(&self, key: &Key, ops: &[Op], written: &[Written]) {
+    pub fn record_sent(&self, key: &Key, ops: &[Op], written: &[AcceptedWrite]) {
         for (op, update_hash) in ops.iter().filter_map(|op| Some((op, op.update_hash?))) {
             if let Some(write) = written.iter().find(|write| write.key.name == op.target.name) {
                 self.0.lock().entry(key.clone()).or_default().push(((write.version, update_hash), Instant::now()));
@@ -77,18 +77,18 @@ mod tests {
         ] {
             let (repeated_updates, key, first) = (RepeatedUpdates::default(), Key::new("", "s"), update(1, &json!({})));
             let kind = first[0].target.kind.clone();
-            repeated_updates.expect(
+            repeated_updates.record_sent(
                 &key,
                 &first,
-                &[Written { kind, key: key.clone(), uid: "u".into(), version: 2, deleted: false }],
+                &[AcceptedWrite { kind, key: key.clone(), uid: "u".into(), version: 2, deleted: false }],
             );
             for _ in 0..2 {
                 let mut ops = update(version, &changes);
-                repeated_updates.suppress(&key, &mut ops);
+                repeated_updates.drop_repeats(&key, &mut ops);
                 assert_eq!(ops.len(), expected, "{version} {changes}");
             }
             tokio::time::advance(EXPIRY).await;
-            repeated_updates.suppress(&key, &mut update(version, &changes));
+            repeated_updates.drop_repeats(&key, &mut update(version, &changes));
             assert!(repeated_updates.0.lock().is_empty());
         }
     }

@@ -9,7 +9,7 @@ use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, PercentEncode, utf8_percent_e
 use serde_json::{Value, json};
 
 /// The characters to escape in a name. RBAC names can contain almost anything.
-const ESCAPED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'_').remove(b'.').remove(b':');
+const ESCAPED_CHARS: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'_').remove(b'.').remove(b':');
 
 /// The path of an object, or of its collection when the target has no name.
 pub fn path(target: &Target, subresource: Option<&str>) -> String {
@@ -33,24 +33,24 @@ pub fn path(target: &Target, subresource: Option<&str>) -> String {
 
 /// Escapes a name for use as one path segment.
 pub fn escaped(name: &str) -> PercentEncode<'_> {
-    utf8_percent_encode(name, ESCAPED)
+    utf8_percent_encode(name, ESCAPED_CHARS)
 }
 
 pub fn build(target: &Target, verb: &Verb) -> Result<Request<Vec<u8>>, http::Error> {
     match verb {
         Verb::Create(object) => {
             let collection = Target { name: String::new(), ..target.clone() };
-            send(Method::POST, &path(&collection, None), "application/json", object)
+            json_request(Method::POST, &path(&collection, None), "application/json", object)
         }
         Verb::Update { object, subresource } => {
-            send(Method::PUT, &path(target, *subresource), "application/json", object)
+            json_request(Method::PUT, &path(target, *subresource), "application/json", object)
         }
         Verb::Patch { patch, kind, subresource } => {
             let media = match kind {
                 PatchType::Merge => "application/merge-patch+json",
                 PatchType::Strategic => "application/strategic-merge-patch+json",
             };
-            send(Method::PATCH, &path(target, *subresource), media, patch)
+            json_request(Method::PATCH, &path(target, *subresource), media, patch)
         }
         Verb::Delete { uid, resource_version, propagation, grace_period_seconds } => {
             let mut options = json!({"apiVersion": "v1", "kind": "DeleteOptions"});
@@ -66,12 +66,12 @@ pub fn build(target: &Target, verb: &Verb) -> Result<Request<Vec<u8>>, http::Err
             if let Some(seconds) = grace_period_seconds {
                 options["gracePeriodSeconds"] = Value::from(*seconds);
             }
-            send(Method::DELETE, &path(target, None), "application/json", &options)
+            json_request(Method::DELETE, &path(target, None), "application/json", &options)
         }
     }
 }
 
-fn send(method: Method, path: &str, media: &str, body: &Value) -> Result<Request<Vec<u8>>, http::Error> {
+fn json_request(method: Method, path: &str, media: &str, body: &Value) -> Result<Request<Vec<u8>>, http::Error> {
     Request::builder()
         .method(method)
         .uri(path)
@@ -100,7 +100,7 @@ pub fn is_gone(status: &client::kube::core::Status) -> bool {
     status.code == 404 && status.details.as_ref().is_some_and(|details| !details.name.is_empty())
 }
 
-pub fn metadata<K: Resource<DynamicType = ApiResource>>(client: &Client, kind: &Kind) -> Api<K> {
+pub fn all_namespaces_api<K: Resource<DynamicType = ApiResource>>(client: &Client, kind: &Kind) -> Api<K> {
     let resource = ApiResource {
         group: kind.group.to_string(),
         version: kind.version.to_string(),

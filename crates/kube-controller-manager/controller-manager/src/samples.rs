@@ -21,7 +21,7 @@ use crate::informers::{Object, Source};
 /// become [`OVERFLOW_LABEL_VALUE`], so that totals, and sums by the other labels, stay correct.
 const MAX_LABEL_VALUES: usize = 1000;
 const MAX_LABEL_BYTES: usize = 256;
-const OVERFLOW: &str = "_overflow";
+const OVERFLOW_LABEL_VALUE: &str = "_overflow";
 
 type Labels = Vec<(&'static str, String)>;
 /// The values that each label of a metric has had.
@@ -41,13 +41,13 @@ impl MetricConstructor<Histogram> for HistogramBuckets {
 
 /// A counter whose upstream name lacks `_total`. It wraps a gauge, because the encoder adds that suffix to counters.
 #[derive(Debug, Default)]
-struct BareCounter(Gauge<f64, AtomicU64>);
+struct UnsuffixedCounter(Gauge<f64, AtomicU64>);
 
-impl TypedMetric for BareCounter {
+impl TypedMetric for UnsuffixedCounter {
     const TYPE: MetricType = MetricType::Counter;
 }
 
-impl EncodeMetric for BareCounter {
+impl EncodeMetric for UnsuffixedCounter {
     fn encode(&self, encoder: MetricEncoder<'_>) -> std::fmt::Result {
         self.0.encode(encoder)
     }
@@ -60,17 +60,17 @@ impl EncodeMetric for BareCounter {
 #[derive(Clone)]
 enum MetricFamily {
     Counter(Family<Labels, Counter<f64, AtomicU64>>),
-    Sum(Family<Labels, BareCounter>),
+    Sum(Family<Labels, UnsuffixedCounter>),
     Histogram(Family<Labels, Histogram, HistogramBuckets>),
 }
 
 #[derive(Clone)]
-pub struct Samples {
+pub struct SampleRecorder {
     families: Arc<HashMap<&'static str, (MetricFamily, LabelValues)>>,
     is_muted: Arc<AtomicBool>,
 }
 
-impl Samples {
+impl SampleRecorder {
     pub fn register(metrics: &daemon::metrics::Metrics) -> Self {
         let all = ALL.iter().map(|metric| {
             let kept = match metric.buckets {
@@ -149,7 +149,7 @@ impl Samples {
             let known = values.entry(name).or_default();
             let has_room = known.len() < MAX_LABEL_VALUES && value.len() <= MAX_LABEL_BYTES;
             let is_kept = known.contains(value) || has_room && known.insert(value.clone());
-            (*name, if is_kept { value } else { OVERFLOW }.to_owned())
+            (*name, if is_kept { value } else { OVERFLOW_LABEL_VALUE }.to_owned())
         }));
         match kept {
             MetricFamily::Counter(family) => drop(family.get_or_create(&labels).inc_by(sample.value)),
@@ -168,7 +168,7 @@ mod tests {
     #[test]
     fn samples_are_shown_under_their_names() {
         let registry = daemon::metrics::Metrics::default();
-        let samples = Samples::register(&registry);
+        let samples = SampleRecorder::register(&registry);
         assert!(registry.encode().contains("cronjob_controller_job_creation_skew_duration_seconds_count"));
         let change = SLICE_CHANGES.of(1).with("operation", "create");
         [change.clone(), change, CRON_SKEW.of(3)].iter().for_each(|sample| samples.record(sample));
@@ -183,7 +183,7 @@ mod tests {
     #[test]
     fn a_counter_without_a_suffix_is_typed_and_its_labels_are_escaped_once() {
         let registry = daemon::metrics::Metrics::default();
-        Samples::register(&registry).record(&SLICE_CHANGES.of(1).with("chosen", "a\"b"));
+        SampleRecorder::register(&registry).record(&SLICE_CHANGES.of(1).with("chosen", "a\"b"));
         let text = registry.encode();
         assert!(text.contains(r#"endpoint_slice_controller_changes{chosen="a\"b"} 1"#), "{text}");
         assert!(text.contains("# TYPE endpoint_slice_controller_changes counter"), "{text}");
@@ -192,7 +192,7 @@ mod tests {
     #[test]
     fn labels_that_tenants_choose_are_bounded_without_losing_samples() {
         let registry = daemon::metrics::Metrics::default();
-        let samples = Samples::register(&registry);
+        let samples = SampleRecorder::register(&registry);
         for name in ["long".repeat(100)].into_iter().chain((0..2 * MAX_LABEL_VALUES).map(|n| n.to_string())) {
             samples.record(&SLICE_CHANGES.of(1).with("chosen", &name).with("operation", "create"));
         }

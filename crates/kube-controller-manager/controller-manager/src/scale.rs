@@ -48,7 +48,7 @@ pub async fn of_owner(client: &Client, namespace: &str, owner: &OwnerReference) 
 
 /// Resolves a kind in this version, or else in another version of its group, because the referenced one may no longer
 /// be served.
-pub async fn find(client: &Client, version: &str, kind: &str) -> Result<Kind, String> {
+pub async fn resolve_kind(client: &Client, version: &str, kind: &str) -> Result<Kind, String> {
     let Some((group, _)) = version.split_once('/').filter(|(group, _)| !group.is_empty()) else {
         return resolve_in_version(client, "v1", kind).await;
     };
@@ -116,10 +116,10 @@ mod tests {
             std::future::ready(http::Response::builder().status(code).body(Body::from(body.to_string().into_bytes())))
         });
         let client = Client::new(service, "default");
-        let found = find(&client, "apps/v1beta2", "Deployment").await.expect("it is served");
+        let found = resolve_kind(&client, "apps/v1beta2", "Deployment").await.expect("it is served");
         assert_eq!((&*found.version, &*found.plural), ("v1", "deployments"));
-        assert!(find(&client, "extensions/v1beta1", "Deployment").await.is_err());
-        assert_eq!(find(&client, "/v1", "replicationcontroller").await.expect("it is known").group, "");
+        assert!(resolve_kind(&client, "extensions/v1beta1", "Deployment").await.is_err());
+        assert_eq!(resolve_kind(&client, "/v1", "replicationcontroller").await.expect("it is known").group, "");
     }
 
     #[tokio::test]

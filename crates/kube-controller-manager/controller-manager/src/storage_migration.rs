@@ -61,7 +61,7 @@ enum Error {
 }
 
 /// The controller's own status writes do not queue a resource, so that they do not cut a backoff short.
-pub fn watch(informers: &mut Informers, work: &WorkQueue) {
+pub fn enqueue_on_change(informers: &mut Informers, work: &WorkQueue) {
     let work = work.clone();
     informers.migrations.on_change(move |change| {
         let key = |migration: &Migration| Key::new("", &logic::resource(migration));
@@ -81,11 +81,11 @@ impl Migrator {
     }
 
     pub async fn sync(self: Arc<Self>, key: Key) -> Outcome {
-        let (migrations, crd) = match self.observe(&key.name).await {
+        let (migrations, crd) = match self.read_migrations_and_crd(&key.name).await {
             Ok(observed) => observed,
             Err(error) => return retry(&key, &error_message(&error)),
         };
-        let migration = match logic::step(&migrations, crd.as_ref(), (self.clock)()) {
+        let migration = match logic::next_step(&migrations, crd.as_ref(), (self.clock)()) {
             Step::Rewrite(migration) => migration,
             Step::Plan(plan) => {
                 self.positions.lock().remove(&key);
@@ -109,7 +109,7 @@ impl Migrator {
         outcome
     }
 
-    async fn observe(&self, resource: &str) -> Result<(Vec<Migration>, Option<Value>), kube::Error> {
+    async fn read_migrations_and_crd(&self, resource: &str) -> Result<(Vec<Migration>, Option<Value>), kube::Error> {
         let client = self.executor.client();
         let mut migrations =
             with_timeout(Api::<Migration>::all(client.clone()).list(&ListParams::default())).await?.items;
@@ -130,11 +130,11 @@ impl Migrator {
 
     /// Rewrites one page, and returns the status to write.
     async fn migrate_page(&self, migration: &Migration, crd: Option<&Value>, at: &mut Position) -> Result<Plan, Error> {
-        let Some(kind) = self.find(migration, crd).await? else {
-            return Ok(logic::not_served(migration, crd, (self.clock)()));
+        let Some(kind) = self.find_served_kind(migration, crd).await? else {
+            return Ok(logic::plan_unserved_resource(migration, crd, (self.clock)()));
         };
         let params = ListParams { continue_token: at.continue_token.clone(), ..ListParams::default() }.limit(PAGE_SIZE);
-        let objects = request::metadata::<DynamicObject>(self.executor.client(), &kind);
+        let objects = request::all_namespaces_api::<DynamicObject>(self.executor.client(), &kind);
         let page = match with_timeout(objects.list_metadata(&params)).await {
             Ok(page) => page,
             // The token has expired. The one in the error continues at the current revision. Without one, relist.
@@ -154,7 +154,7 @@ impl Migrator {
         };
         let is_old = |object: &&ObjectMeta| revision(object.resource_version.as_deref()) <= Some(checkpoint);
         let old = page.items.iter().map(|object| &object.metadata).filter(is_old);
-        let patches = Vec::from_iter(old.map(|object| self.rewrite(&kind, object)));
+        let patches = Vec::from_iter(old.map(|object| self.rewrite_object(&kind, object)));
         stream::iter(patches).buffer_unordered(MAX_CONCURRENT_PATCHES).try_collect::<()>().await?;
         let processed = at.processed + page.items.len();
         // After the last page the position stays, so that only that page is repeated if the status is not written.
@@ -166,7 +166,7 @@ impl Migrator {
     }
 
     /// Returns the version in which to list and patch, or `None` if the resource is not served.
-    async fn find(&self, migration: &Migration, crd: Option<&Value>) -> Result<Option<Kind>, Error> {
+    async fn find_served_kind(&self, migration: &Migration, crd: Option<&Value>) -> Result<Option<Kind>, Error> {
         let failed = |why: String| Error::Transient(format!("API discovery failed: {why}"));
         let mut found =
             with_timeout(discover(self.executor.client())).await.map_err(|error| failed(error_message(&error)))?;
@@ -184,7 +184,7 @@ impl Migrator {
     }
 
     /// Sends an empty patch. It has no precondition, so a success means that the stored object is up to date.
-    async fn rewrite(&self, kind: &Kind, object: &ObjectMeta) -> Result<(), Error> {
+    async fn rewrite_object(&self, kind: &Kind, object: &ObjectMeta) -> Result<(), Error> {
         if !self.executor.may_write().await {
             return Err(Error::Transient("this instance is no longer the leader".into()));
         }

@@ -29,7 +29,7 @@ use crate::executor::{Error, Executor};
 use crate::expectations::Expectations;
 use crate::informers::{Cache, Caches, Object, Source};
 use crate::repeated_updates::RepeatedUpdates;
-use crate::samples::Samples;
+use crate::samples::SampleRecorder;
 
 /// When to retry a key whose writes are not in the caches yet. Their watch events usually queue it sooner.
 const CACHE_WAIT_DELAY: Duration = Duration::from_secs(1);
@@ -53,7 +53,7 @@ pub trait Controller: Send + Sync + 'static {
 
     /// Confirms a plan with the API server. Use it before an irreversible write that would be wrong if a cache lacked
     /// an object.
-    fn confirm(&self, _key: &Key, _plan: &Plan, _client: &Client) -> Option<BoxFuture<'static, bool>> {
+    fn confirm_plan(&self, _key: &Key, _plan: &Plan, _client: &Client) -> Option<BoxFuture<'static, bool>> {
         None
     }
 
@@ -115,8 +115,8 @@ impl Metrics {
     }
 
     /// Returns the number of keys in all queues, or `None` once workers have started.
-    pub fn held_keys(&self) -> Option<usize> {
-        self.queues.0.lock().values().map(Queue::held_keys).sum()
+    pub fn standby_key_count(&self) -> Option<usize> {
+        self.queues.0.lock().values().map(Queue::backlog_len).sum()
     }
 }
 
@@ -160,7 +160,7 @@ pub struct WorkQueue {
 
 impl WorkQueue {
     pub fn new(name: &'static str, metrics: &Metrics) -> Self {
-        let queue = Queue::in_lanes(|key: &Key| &key.namespace).held();
+        let queue = Queue::with_fair_lanes(|key: &Key| &key.namespace).with_startup_backlog();
         metrics.queues.0.lock().insert(name, queue.clone());
         let name = QueueLabel { name };
         Self {
@@ -197,7 +197,7 @@ impl WorkQueue {
         let timed = move |key: Key| {
             let (this, sync) = (this.clone(), sync.clone());
             async move {
-                this.waited.observe(this.queue.waited(&key).unwrap_or_default().as_secs_f64());
+                this.waited.observe(this.queue.time_in_queue(&key).unwrap_or_default().as_secs_f64());
                 let started = Instant::now();
                 let outcome = sync(key).await;
                 this.duration.observe(started.elapsed().as_secs_f64());
@@ -207,7 +207,7 @@ impl WorkQueue {
                 outcome
             }
         };
-        self.queue.limit_lanes(workers);
+        self.queue.limit_workers_per_lane(workers);
         self.queue.replace_blocked_workers(if workers > 1 { TEMPORARY_WORKERS } else { 0 });
         self.queue.run(if workers > 1 { workers + SPARE_WORKERS } else { workers }, token, timed).await;
     }
@@ -301,7 +301,7 @@ pub fn owner_key<O: Object, K: Object>(object: &K) -> Option<Key> {
 }
 
 /// Plans and executes for the keys of one controller.
-pub struct Runner {
+pub struct ControllerRunner {
     pub name: &'static str,
     pub controller: Arc<dyn Controller>,
     pub skips: Option<&'static Metric>,
@@ -311,13 +311,13 @@ pub struct Runner {
     pub repeated_updates: RepeatedUpdates,
     pub failures: Mutex<HashMap<Key, Failure>>,
     pub clock: Clock,
-    pub samples: Samples,
+    pub samples: SampleRecorder,
 }
 
-impl Runner {
+impl ControllerRunner {
     pub async fn sync(self: Arc<Self>, key: Key) -> Outcome {
         if !self.expectations.satisfied(&key, |write| self.caches.has_observed(write)) {
-            self.count_skip(&key);
+            self.count_stale_skip(&key);
             return Outcome::After(CACHE_WAIT_DELAY);
         }
         if let Some(reads) = self.controller.prefetch(&key, self.executor.client()) {
@@ -326,10 +326,10 @@ impl Runner {
         let failure = self.failures.lock().get(&key).cloned();
         let started = Instant::now();
         let mut plan = self.controller.plan(&key, failure.as_ref(), (self.clock)());
-        self.repeated_updates.suppress(&key, &mut plan.ops);
+        self.repeated_updates.drop_repeats(&key, &mut plan.ops);
         let reader =
-            if self.controller.confirms_as_manager() { self.executor.lister() } else { self.executor.client() };
-        if let Some(is_confirmed) = self.controller.confirm(&key, &plan, reader)
+            if self.controller.confirms_as_manager() { self.executor.list_client() } else { self.executor.client() };
+        if let Some(is_confirmed) = self.controller.confirm_plan(&key, &plan, reader)
             && tokio::time::timeout(CONFIRM_TIMEOUT, is_confirmed).await != Ok(true)
         {
             return Outcome::Retry;
@@ -345,7 +345,7 @@ impl Runner {
         if done.error.is_none() && done.written.iter().any(|write| creates || !self.caches.has_observed(write)) {
             plan.requeue(CACHE_WAIT_DELAY);
         }
-        self.repeated_updates.expect(&key, &plan.ops, &done.written);
+        self.repeated_updates.record_sent(&key, &plan.ops, &done.written);
         self.expectations.expect(&key, done.written);
         match done.error {
             None => {
@@ -359,9 +359,9 @@ impl Runner {
         }
     }
 
-    fn count_skip(&self, key: &Key) {
+    fn count_stale_skip(&self, key: &Key) {
         if let Some(skips) = self.skips
-            && let Some(kind) = self.expectations.awaited(key)
+            && let Some(kind) = self.expectations.first_awaited_kind(key)
         {
             self.samples.record(&skips.of(1).with("group", &kind.group).with("resource", &kind.plural));
         }

@@ -22,7 +22,7 @@ const EXCLUDE_LABEL: &str = "node.kubernetes.io/exclude-from-external-load-balan
 
 /// A range of pool addresses, written as in MetalLB: `192.168.9.0/28`, `192.168.9.1-192.168.9.5` or one IP.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Range {
+pub struct AddressRange {
     first: IpAddr,
     last: IpAddr,
 }
@@ -31,7 +31,7 @@ pub struct Range {
 #[error("{0:?} must be a CIDR, an IP address or a FIRST-LAST range within one IP family")]
 pub struct RangeError(String);
 
-impl FromStr for Range {
+impl FromStr for AddressRange {
     type Err = RangeError;
 
     fn from_str(text: &str) -> Result<Self, RangeError> {
@@ -47,7 +47,7 @@ impl FromStr for Range {
     }
 }
 
-impl Range {
+impl AddressRange {
     pub fn contains(&self, address: &IpAddr) -> bool {
         address.is_ipv4() == self.first.is_ipv4() && (self.first..=self.last).contains(address)
     }
@@ -62,12 +62,12 @@ impl Range {
 }
 
 /// IPs that were assigned but may not be in the informer cache yet, by Service UID.
-pub type Reserved = BTreeMap<String, Vec<IpAddr>>;
+pub type ReservedIps = BTreeMap<String, Vec<IpAddr>>;
 
-pub struct Observed<'a> {
+pub struct ObservedState<'a> {
     pub service: &'a Service,
     pub services: &'a [Arc<Service>],
-    pub pool: &'a [Range],
+    pub pool: &'a [AddressRange],
 }
 
 /// Returns the IPs in `status.loadBalancer.ingress`.
@@ -84,7 +84,7 @@ pub fn is_managed(service: &Service) -> bool {
 }
 
 /// Whether the Service lacks its requested IP or an IP of one family, so that a freed IP could help it.
-pub fn is_waiting(service: &Service) -> bool {
+pub fn is_waiting_for_ip(service: &Service) -> bool {
     let (Some(spec), current) = (service.spec.as_ref().filter(|_| is_managed(service)), ingress(service)) else {
         return false;
     };
@@ -101,7 +101,7 @@ fn has_class(service: &Service) -> bool {
     service.spec.as_ref().is_some_and(|spec| spec.load_balancer_class.as_ref().is_some_and(|class| !class.is_empty()))
 }
 
-pub fn plan(observed: &Observed, reserved: &mut Reserved) -> Plan {
+pub fn plan(observed: &ObservedState, reserved: &mut ReservedIps) -> Plan {
     let (mut plan, service) = (Plan::default(), observed.service);
     let current = ingress(service);
     let is_pending = |uid: &String, addresses: &mut Vec<IpAddr>| {
@@ -124,7 +124,7 @@ pub fn plan(observed: &Observed, reserved: &mut Reserved) -> Plan {
         reserved.remove(service.uid());
         return plan;
     }
-    if let Some(message) = external::reason_to_yield(service) {
+    if let Some(message) = external::conflict_message(service) {
         reserved.remove(service.uid());
         plan.events.push(normal(&reference(service), "LoadBalancerYielded", message));
         return plan;
@@ -152,7 +152,7 @@ fn requested_ip(service: &Service) -> Option<IpAddr> {
 
 /// A Service that waits for its requested IP keeps its old one, unless another Service requests that. Otherwise two
 /// Services that swap IPs would deadlock.
-fn release_requested_ip(Observed { service, services, .. }: &Observed) -> Option<Op> {
+fn release_requested_ip(ObservedState { service, services, .. }: &ObservedState) -> Option<Op> {
     let requested = requested_ip(service)?;
     let is_awaited = |own: &IpAddr| services.iter().any(|other| is_managed(other) && requested_ip(other) == Some(*own));
     let is_released = |own: &IpAddr| *own != requested && own.is_ipv4() == requested.is_ipv4() && is_awaited(own);
@@ -176,8 +176,8 @@ fn set_ingress(service: &Service, addresses: &[IpAddr]) -> Op {
 }
 
 /// Chooses one IP for each of the Service's IP families that the pool can serve.
-fn choose_addresses(observed: &Observed, reserved: &Reserved) -> Result<Vec<IpAddr>, String> {
-    let Observed { service, services, pool } = observed;
+fn choose_addresses(observed: &ObservedState, reserved: &ReservedIps) -> Result<Vec<IpAddr>, String> {
+    let ObservedState { service, services, pool } = observed;
     let spec = service.spec.as_ref();
     let others = services.iter().filter(|other| other.uid() != service.uid());
     let pending = reserved.iter().filter(|(uid, _)| *uid != service.uid()).flat_map(|(_, addresses)| addresses);
@@ -194,7 +194,7 @@ fn choose_addresses(observed: &Observed, reserved: &Reserved) -> Result<Vec<IpAd
         let fits = |address: &IpAddr| address.is_ipv4() == (family == "IPv4") && !taken.contains(address);
         let known = held.iter().copied().find(|held| fits(held) && pool.iter().any(|range| range.contains(held)));
         let ranges = pool.iter().filter(|range| range.first.is_ipv4() == (family == "IPv4"));
-        requested.filter(fits).or(known).or_else(|| ranges.flat_map(Range::addresses).find(fits))
+        requested.filter(fits).or(known).or_else(|| ranges.flat_map(AddressRange::addresses).find(fits))
     };
     let found: Vec<IpAddr> = families.iter().filter_map(of_family).collect();
     if found.is_empty() { Err("no free IP in --load-balancer-addresses".to_owned()) } else { Ok(found) }
@@ -203,7 +203,7 @@ fn choose_addresses(observed: &Observed, reserved: &Reserved) -> Result<Vec<IpAd
 fn validate_requested_ip(
     requested: &str,
     families: &[String],
-    pool: &[Range],
+    pool: &[AddressRange],
     taken: &[IpAddr],
 ) -> Result<IpAddr, String> {
     let address = requested.parse::<IpAddr>().map_err(|_| format!("{requested:?} is not a valid IP address"))?;
@@ -275,13 +275,13 @@ mod tests {
         Arc::new(object(json!({"metadata": metadata, "spec": spec, "status": {"loadBalancer": {"ingress": ingress}}})))
     }
 
-    fn pool() -> Vec<Range> {
+    fn pool() -> Vec<AddressRange> {
         ["10.0.0.1-10.0.0.2", "fd00::/126"].iter().map(|range| range.parse().expect("a range")).collect()
     }
 
     /// Checks the addresses that the plan writes to the first Service's status. `None` means no write.
-    fn check(services: &[Arc<Service>], reserved: &mut Reserved, expected: Option<&[&str]>) -> Plan {
-        let plan = plan(&Observed { service: &services[0], services, pool: &pool() }, reserved);
+    fn check(services: &[Arc<Service>], reserved: &mut ReservedIps, expected: Option<&[&str]>) -> Plan {
+        let plan = plan(&ObservedState { service: &services[0], services, pool: &pool() }, reserved);
         let current = status(&plan).map(|status| {
             let ingress = status["loadBalancer"]["ingress"].as_array().cloned().unwrap_or_default();
             ingress.iter().map(|ingress| ingress["ip"].as_str().unwrap_or_default().to_owned()).collect::<Vec<_>>()
@@ -292,7 +292,7 @@ mod tests {
 
     #[test]
     fn each_service_gets_an_address_of_its_own() {
-        let reserved = &mut Reserved::new();
+        let reserved = &mut ReservedIps::new();
         let [a, b, c] = ["a", "b", "c"].map(|name| service(name, json!({}), &[]));
         check(&[a.clone(), b.clone(), c.clone()], reserved, Some(&["10.0.0.1"]));
         // The first address is reserved, although the cache does not show it yet.
@@ -306,7 +306,7 @@ mod tests {
 
     #[test]
     fn a_service_can_request_an_address() {
-        let reserved = || Reserved::new();
+        let reserved = || ReservedIps::new();
         check(&[service("a", json!({"loadBalancerIP": "10.0.0.2"}), &[])], &mut reserved(), Some(&["10.0.0.2"]));
         for requested in ["10.0.0.9", "here"] {
             check(&[service("a", json!({"loadBalancerIP": requested}), &[])], &mut reserved(), None);
@@ -324,8 +324,8 @@ mod tests {
     #[test]
     fn an_address_of_another_class_blocks_only_new_assignments() {
         let foreign = service("f", json!({"loadBalancerClass": "example.com/lb"}), &["10.0.0.1"]);
-        check(&[service("a", json!({}), &["10.0.0.1"]), foreign.clone()], &mut Reserved::new(), None);
-        check(&[service("a", json!({}), &[]), foreign], &mut Reserved::new(), Some(&["10.0.0.2"]));
+        check(&[service("a", json!({}), &["10.0.0.1"]), foreign.clone()], &mut ReservedIps::new(), None);
+        check(&[service("a", json!({}), &[]), foreign], &mut ReservedIps::new(), Some(&["10.0.0.2"]));
     }
 
     fn node(name: &str, ready: &str, labels: Value) -> Arc<Node> {
@@ -370,18 +370,18 @@ mod tests {
     #[test]
     fn ranges() {
         for text in ["10.0.0.5-10.0.0.1", "10.0.0.1-fd00::1", "x", ""] {
-            assert!(text.parse::<Range>().is_err(), "{text}");
+            assert!(text.parse::<AddressRange>().is_err(), "{text}");
         }
-        let count = |text: &str| text.parse::<Range>().expect("a range").addresses().count();
+        let count = |text: &str| text.parse::<AddressRange>().expect("a range").addresses().count();
         assert_eq!((count("10.0.0.0/30"), count("10.0.0.7"), count("10.0.0.1 - 10.0.0.3")), (4, 1, 3));
     }
 
     #[test]
     fn an_address_that_is_asked_for_settles_its_own_family_only() {
         let both = service("a", json!({"ipFamilies": ["IPv6", "IPv4"], "loadBalancerIP": "10.0.0.2"}), &["10.0.0.2"]);
-        assert!(is_waiting(&both));
-        check(&[both], &mut Reserved::new(), Some(&["fd00::", "10.0.0.2"]));
-        check(&[service("a", json!({"loadBalancerIP": "fd00::1"}), &[])], &mut Reserved::new(), None);
+        assert!(is_waiting_for_ip(&both));
+        check(&[both], &mut ReservedIps::new(), Some(&["fd00::", "10.0.0.2"]));
+        check(&[service("a", json!({"loadBalancerIP": "fd00::1"}), &[])], &mut ReservedIps::new(), None);
     }
 
     #[test]
@@ -398,7 +398,7 @@ mod tests {
     fn two_services_can_swap_their_addresses() {
         let asking =
             |name, requested: &str, current: &[&str]| service(name, json!({"loadBalancerIP": requested}), current);
-        let (one, two, reserved) = ("10.0.0.1", "10.0.0.2", &mut Reserved::new());
+        let (one, two, reserved) = ("10.0.0.1", "10.0.0.2", &mut ReservedIps::new());
         check(&[asking("a", two, &[one]), asking("b", two, &[two])], reserved, None);
         check(&[asking("a", two, &[one]), asking("b", one, &[two])], reserved, Some(&[]));
         check(&[asking("b", one, &[two]), asking("a", two, &[])], reserved, Some(&[one]));

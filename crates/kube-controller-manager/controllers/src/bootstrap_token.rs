@@ -25,10 +25,10 @@ fn data_text<'a>(secret: &'a Secret, key: &str) -> &'a str {
 /// Returns the token's expiry. A malformed one counts as expired.
 fn expiration(secret: &Secret) -> Option<Timestamp> {
     let given = data_text(secret, "expiration");
-    (!given.is_empty()).then(|| api::meta::deadline(given).unwrap_or(Timestamp::UNIX_EPOCH))
+    (!given.is_empty()).then(|| api::meta::parse_deadline(given).unwrap_or(Timestamp::UNIX_EPOCH))
 }
 
-pub fn clean(secret: &Secret, now: Timestamp) -> Plan {
+pub fn delete_if_expired(secret: &Secret, now: Timestamp) -> Plan {
     match expiration(secret) {
         Some(end) if end > now || !secret.deleting() => Plan::when_due(end, now, || Op::delete_unchanged(secret)),
         _ => Plan::default(),
@@ -36,7 +36,7 @@ pub fn clean(secret: &Secret, now: Timestamp) -> Plan {
 }
 
 /// Signs the kubeconfig in `cluster-info` with every valid signing token, and removes all other signatures.
-pub fn sign(info: &ConfigMap, tokens: &[Arc<Secret>], now: Timestamp) -> Plan {
+pub fn sign_cluster_info(info: &ConfigMap, tokens: &[Arc<Secret>], now: Timestamp) -> Plan {
     let mut plan = Plan::default();
     let Some(kubeconfig) = info.data.as_ref().and_then(|data| data.get(KUBECONFIG)) else { return plan };
     let mut signatures = BTreeMap::new();
@@ -95,7 +95,7 @@ mod tests {
     }
 
     fn check_signed(before: Value, tokens: &[Arc<Secret>], expected: Option<&[&str]>) {
-        let plan = sign(&info(before), tokens, at(100));
+        let plan = sign_cluster_info(&info(before), tokens, at(100));
         let signed = plan.ops.first().map(|op| match &op.verb {
             Verb::Update { object, .. } => {
                 object["data"].as_object().into_iter().flatten().map(|(key, _)| key.clone()).collect::<Vec<_>>()
@@ -130,7 +130,7 @@ mod tests {
     #[test]
     fn expired_tokens_are_deleted() {
         let check = |expiration: &str, deleted: bool, after: Option<u64>| {
-            let plan = clean(&token("abcdef", &[("expiration", expiration)]), at(100));
+            let plan = delete_if_expired(&token("abcdef", &[("expiration", expiration)]), at(100));
             let lines: Vec<_> = plan.ops.iter().map(line).collect();
             assert_eq!(lines, if deleted { vec!["delete secrets/bootstrap-token-abcdef"] } else { vec![] });
             assert_eq!(plan.requeue_after, after.map(Duration::from_secs));

@@ -191,7 +191,7 @@ fn expiry(request: &CertificateSigningRequest) -> Option<Timestamp> {
 
 /// Deletes a CSR an hour after it was issued, denied or failed, after a day if it is pending, or when its certificate
 /// expires.
-pub fn clean(request: &CertificateSigningRequest, now: Timestamp) -> Plan {
+pub fn delete_if_old(request: &CertificateSigningRequest, now: Timestamp) -> Plan {
     let since = |condition: &CertificateSigningRequestCondition| condition.last_update_time.as_ref().map(|at| at.0);
     let decided = ["Approved", "Denied", "Failed"].into_iter().filter_map(|kind| condition(request, kind)).next_back();
     let due = match decided {
@@ -298,7 +298,7 @@ mod tests {
     #[test]
     fn finished_csrs_are_deleted() {
         let check = |conditions: Value, hours: i64, goes: bool| {
-            let plan = clean(&request("x", "", conditions), at(hours * 3600));
+            let plan = delete_if_old(&request("x", "", conditions), at(hours * 3600));
             assert_eq!(plan.ops.iter().map(line).any(|op| op == "delete certificatesigningrequests/r"), goes);
         };
         let denied = || json!([{"type": "Denied", "status": "True", "lastUpdateTime": "1970-01-01T01:00:00Z"}]);
@@ -315,6 +315,6 @@ mod tests {
         let pem = pki::Authority::create_with("a", Default::default(), MIN_LIFETIME, at(1000)).expect("made").cert_pem;
         let mut issued = request("x", "", json!([{"type": "Approved", "status": "True"}]));
         issued.status.get_or_insert_default().certificate = Some(ByteString(pem.into_bytes()));
-        assert_eq!([1599, 1600].map(|second| clean(&issued, at(second)).ops.len()), [0, 1]);
+        assert_eq!([1599, 1600].map(|second| delete_if_old(&issued, at(second)).ops.len()), [0, 1]);
     }
 }

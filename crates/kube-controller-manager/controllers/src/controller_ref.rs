@@ -11,7 +11,7 @@ use crate::pods::TRACKING_FINALIZER;
 use crate::selector::Labels;
 
 /// The objects that belong to the owner, and the patches that adopt or release objects.
-pub struct Claimed<T> {
+pub struct ClaimedObjects<T> {
     pub owned: Vec<Arc<T>>,
     pub ops: Vec<Op>,
 }
@@ -22,8 +22,8 @@ pub fn claim<O: Object, T: Object>(
     owner: &O,
     candidates: &[Arc<T>],
     matches: impl Fn(Option<&Labels>) -> bool,
-) -> Claimed<T> {
-    let mut found = Claimed { owned: Vec::new(), ops: Vec::new() };
+) -> ClaimedObjects<T> {
+    let mut found = ClaimedObjects { owned: Vec::new(), ops: Vec::new() };
     for candidate in candidates {
         let matching = matches(candidate.meta().labels.as_ref());
         match candidate.controller() {

@@ -20,7 +20,7 @@ const SCHEDULED_TIMESTAMP: &str = "batch.kubernetes.io/cronjob-scheduled-timesta
 /// More missed starts than this cause a warning. In any case, only the latest one is started.
 const TOO_MANY_MISSED: u32 = 100;
 
-pub struct Observed<'a> {
+pub struct ObservedState<'a> {
     pub cron_job: &'a CronJob,
     /// The Jobs that the CronJob owns.
     pub jobs: &'a [Arc<Job>],
@@ -39,7 +39,7 @@ struct CronJobSync<'a> {
     plan: Plan,
 }
 
-pub fn plan(observed: &Observed, now: Timestamp) -> Plan {
+pub fn plan(observed: &ObservedState, now: Timestamp) -> Plan {
     let mut sync = CronJobSync {
         cron_job: observed.cron_job,
         spec: &observed.cron_job.spec,
@@ -59,7 +59,7 @@ pub fn plan(observed: &Observed, now: Timestamp) -> Plan {
     let active = |status: &CronJobStatus| status.active.as_ref().map_or(0, Vec::len);
     let has_ended = active(&sync.status) < observed.cron_job.status.as_ref().map_or(0, active);
     if recorded == sync.status.last_schedule_time.as_ref() && !has_ended {
-        sync.clean_up();
+        sync.prune_finished_jobs();
         sync.plan = sync.plan.all_independent();
         if !sync.cron_job.deleting() {
             sync.schedule();
@@ -152,7 +152,7 @@ impl CronJobSync<'_> {
     }
 
     /// Deletes the oldest finished jobs beyond the history limits.
-    fn clean_up(&mut self) {
+    fn prune_finished_jobs(&mut self) {
         let limits = [
             ("Complete", self.spec.successful_jobs_history_limit.unwrap_or(3)),
             ("Failed", self.spec.failed_jobs_history_limit.unwrap_or(1)),
@@ -208,10 +208,10 @@ impl CronJobSync<'_> {
     }
 
     fn start_due_and_requeue(&mut self, schedule: &Schedule, zone: &TimeZone) {
-        if let Some(due) = self.latest_due(schedule, zone) {
+        if let Some(due) = self.latest_due_time(schedule, zone) {
             self.start_job(due);
         }
-        match schedule.next(schedule.skip(self.last_start(), self.now), zone) {
+        match schedule.next(schedule.search_start(self.last_start(), self.now), zone) {
             Some(next) => self.plan.requeue_at(next, self.now),
             None => {
                 let why = "time difference between two schedules is less than 1 second";
@@ -226,12 +226,12 @@ impl CronJobSync<'_> {
     }
 
     /// Returns the latest scheduled time since the last start. After many missed times, it skips ahead.
-    fn latest_due(&mut self, schedule: &Schedule, zone: &TimeZone) -> Option<Timestamp> {
+    fn latest_due_time(&mut self, schedule: &Schedule, zone: &TimeZone) -> Option<Timestamp> {
         let mut earliest = self.last_start();
         if let Some(deadline) = self.spec.starting_deadline_seconds
             && after_seconds(earliest, deadline) < self.now
         {
-            earliest = schedule.skip(earliest, after_seconds(self.now, -deadline));
+            earliest = schedule.search_start(earliest, after_seconds(self.now, -deadline));
         }
         let (mut latest, mut missed) = (None, 0);
         let mut at = earliest;
@@ -241,7 +241,7 @@ impl CronJobSync<'_> {
                 let message = "too many missed start times. Set or decrease .spec.startingDeadlineSeconds or check \
                                clock skew";
                 self.plan.events.push(warning(&self.about, "TooManyMissedTimes", message));
-                at = self.skip_ahead(schedule, zone, at);
+                at = self.recent_search_start(schedule, zone, at);
             }
         }
         latest
@@ -249,10 +249,10 @@ impl CronJobSync<'_> {
 
     /// Finds a recent point to search from, by doubling the look-back until it contains a scheduled time. A long outage
     /// therefore costs few steps.
-    fn skip_ahead(&self, schedule: &Schedule, zone: &TimeZone, from: Timestamp) -> Timestamp {
+    fn recent_search_start(&self, schedule: &Schedule, zone: &TimeZone, from: Timestamp) -> Timestamp {
         let mut back = 60;
         loop {
-            let start = schedule.skip(from, after_seconds(self.now, -back));
+            let start = schedule.search_start(from, after_seconds(self.now, -back));
             if start <= from {
                 return from;
             }
@@ -365,7 +365,10 @@ mod tests {
     fn run(spec: Value, jobs: &[Arc<Job>], now: &str) -> Plan {
         let mut cron_job = cron_job(spec);
         cron_job.status.take_if(|_| jobs.iter().all(|job| job.name() != "old"));
-        plan(&Observed { cron_job: &cron_job, jobs, local_zone: &TimeZone::UTC }, now.parse().expect("a timestamp"))
+        plan(
+            &ObservedState { cron_job: &cron_job, jobs, local_zone: &TimeZone::UTC },
+            now.parse().expect("a timestamp"),
+        )
     }
 
     fn check(spec: Value, jobs: &[Arc<Job>], now: &str, expected: &[&str]) {
@@ -459,7 +462,7 @@ mod tests {
             let mut cron_job = cron_job(json!({"schedule": "10 9 * * *", "timeZone": zone}));
             cron_job.status = None;
             let now = "2026-01-01T00:10:00Z".parse().expect("a timestamp");
-            let plan = plan(&Observed { cron_job: &cron_job, jobs: &[], local_zone }, now);
+            let plan = plan(&ObservedState { cron_job: &cron_job, jobs: &[], local_zone }, now);
             assert_eq!(plan.ops.iter().filter(|op| op.is_create()).count(), expected);
         }
     }

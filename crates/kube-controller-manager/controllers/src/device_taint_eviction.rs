@@ -16,7 +16,7 @@ use crate::metrics::{DEVICE_TAINT_DELAY, DEVICE_TAINT_DELETIONS};
 use crate::plan::{Guard, Op, Plan, normal, reference};
 use crate::pods;
 
-pub struct Observed<'a> {
+pub struct ObservedState<'a> {
     /// Returns the ResourceSlices of a driver and pool.
     pub slices: &'a dyn Fn(&str, &str) -> Vec<Arc<ResourceSlice>>,
     /// Looks up a pod in the ResourceClaim's namespace.
@@ -24,7 +24,7 @@ pub struct Observed<'a> {
 }
 
 /// Evicts a ResourceClaim's pods for the taints in ResourceSlices and DeviceTaintRules.
-pub fn plan(claim: &ResourceClaim, observed: &Observed, rules: &[Arc<DeviceTaintRule>], now: Timestamp) -> Plan {
+pub fn plan(claim: &ResourceClaim, observed: &ObservedState, rules: &[Arc<DeviceTaintRule>], now: Timestamp) -> Plan {
     let mut plan = Plan::default();
     let devices = allocation(claim).map(results).unwrap_or_default();
     let by_slices = devices.iter().filter_map(|device| eviction_time(device, observed, now)).min();
@@ -39,9 +39,9 @@ pub fn plan(claim: &ResourceClaim, observed: &Observed, rules: &[Arc<DeviceTaint
         plan.requeue_at(due, now);
         return plan;
     }
-    for pod in users(claim, observed.pod) {
+    for pod in consumer_pods(claim, observed.pod) {
         let message = "Device Taint manager: deleting due to NoExecute taint";
-        plan.push(pods::disruption(&pod, "DeletionByDeviceTaintManager", message, now));
+        plan.push(pods::set_disruption_target(&pod, "DeletionByDeviceTaintManager", message, now));
         let event = normal(&reference(&*pod), "DeviceTaintManagerEviction", "Marking for deletion");
         plan.push(
             Op::delete(&*pod)
@@ -54,7 +54,7 @@ pub fn plan(claim: &ResourceClaim, observed: &Observed, rules: &[Arc<DeviceTaint
 }
 
 /// Returns the scheduled pods that use a claim and are not yet terminating.
-pub(crate) fn users(claim: &ResourceClaim, pod: &dyn Fn(&str) -> Option<Arc<Pod>>) -> Vec<Arc<Pod>> {
+pub(crate) fn consumer_pods(claim: &ResourceClaim, pod: &dyn Fn(&str) -> Option<Arc<Pod>>) -> Vec<Arc<Pod>> {
     let users = consumers(claim).iter().filter(|consumer| is_pod(consumer));
     let users = users.filter_map(|consumer| pod(&consumer.name).filter(|pod| pod.uid() == consumer.uid));
     users.filter(|pod| pods::is_active(pod) && !pods::node_name(pod).is_empty()).collect()
@@ -94,7 +94,7 @@ pub fn has_no_execute_taint(slice: &ResourceSlice) -> bool {
 }
 
 /// Returns when the pods that use a device must be evicted, if ever.
-fn eviction_time(of: &DeviceRequestAllocationResult, observed: &Observed, now: Timestamp) -> Option<Timestamp> {
+fn eviction_time(of: &DeviceRequestAllocationResult, observed: &ObservedState, now: Timestamp) -> Option<Timestamp> {
     let slices = (observed.slices)(&of.driver, &of.pool);
     let newest = slices.iter().map(|slice| slice.spec.pool.generation).max()?;
     let current = slices.iter().filter(|slice| slice.spec.pool.generation == newest);
@@ -134,7 +134,7 @@ mod tests {
             |_: &str, _: &str| vec![Arc::new(object(slice.clone()))],
             |name: &str| Some(pod(name, "o", json!({}), "Running", true)),
         );
-        let plan = plan(&claim, &Observed { slices: &slices, pod: &pod }, &[], at(110));
+        let plan = plan(&claim, &ObservedState { slices: &slices, pod: &pod }, &[], at(110));
         assert_eq!(writes(&plan), Vec::from_iter(expected.0.then_some("delete pods/a")));
         assert_eq!(plan.requeue_after.map(|after| after.as_secs()), expected.1);
     }

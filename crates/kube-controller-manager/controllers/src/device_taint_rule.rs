@@ -10,7 +10,7 @@ use k8s_openapi::api::resource::v1::DeviceTaintRule;
 use k8s_openapi::api::resource::v1::{ResourceClaim, ResourceSlice};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Condition;
 
-use crate::device_taint_eviction::{due_by_rule, selects, users};
+use crate::device_taint_eviction::{consumer_pods, due_by_rule, selects};
 use crate::meta::{Meta, after_seconds, time};
 use crate::plan::{Op, Plan};
 
@@ -19,7 +19,7 @@ const IN_PROGRESS: &str = "EvictionInProgress";
 const MIN_UPDATE_INTERVAL_SECONDS: i64 = 10;
 
 /// The objects that a rule can affect. They are read only when the condition may need an update.
-pub trait Cluster {
+pub trait ClusterView {
     fn claims(&self) -> Vec<Arc<ResourceClaim>>;
     /// Returns the ResourceSlices of each pool.
     fn pools(&self) -> Vec<Vec<Arc<ResourceSlice>>>;
@@ -27,7 +27,7 @@ pub trait Cluster {
 }
 
 /// Updates the condition. `evicted` counts the pods that this process has deleted because of the rule.
-pub fn plan(rule: &DeviceTaintRule, cluster: &dyn Cluster, evicted: usize, now: Timestamp) -> Plan {
+pub fn plan(rule: &DeviceTaintRule, cluster: &dyn ClusterView, evicted: usize, now: Timestamp) -> Plan {
     let (mut plan, effect) = (Plan::default(), rule.spec.taint.effect.as_str());
     let mut conditions = rule.status.iter().flat_map(|status| status.conditions.iter().flatten());
     let current = conditions.find(|it| it.type_ == IN_PROGRESS && it.observed_generation == rule.metadata.generation);
@@ -50,7 +50,7 @@ pub fn plan(rule: &DeviceTaintRule, cluster: &dyn Cluster, evicted: usize, now: 
                 ("PodsPendingEviction", format!("{pods} to be evicted in {namespaces}."))
             }
         },
-        "None" => ("NoEffect", preview(rule, cluster, now)),
+        "None" => ("NoEffect", preview_evictions(rule, cluster, now)),
         _ => ("OtherEffect", "Eviction only happens for the NoExecute effect.".to_owned()),
     };
     if evicted > 0 {
@@ -76,10 +76,10 @@ pub fn plan(rule: &DeviceTaintRule, cluster: &dyn Cluster, evicted: usize, now: 
 }
 
 /// Counts the pods that the rule evicts now or later if its effect is `NoExecute`, and describes their namespaces.
-fn pending_evictions(rule: &DeviceTaintRule, cluster: &dyn Cluster, now: Timestamp) -> (usize, String) {
+fn pending_evictions(rule: &DeviceTaintRule, cluster: &dyn ClusterView, now: Timestamp) -> (usize, String) {
     let (mut pods, mut namespaces) = (BTreeSet::new(), BTreeSet::new());
     for claim in cluster.claims().iter().filter(|claim| due_by_rule(claim, rule, now).is_some()) {
-        for pod in users(claim, &|name| cluster.pod(claim.namespace(), name)) {
+        for pod in consumer_pods(claim, &|name| cluster.pod(claim.namespace(), name)) {
             pods.insert(pod.uid().to_owned());
             namespaces.insert(claim.namespace().to_owned());
         }
@@ -87,7 +87,7 @@ fn pending_evictions(rule: &DeviceTaintRule, cluster: &dyn Cluster, now: Timesta
     (pods.len(), pluralize(namespaces.len(), "namespace", "different namespaces"))
 }
 
-fn preview(rule: &DeviceTaintRule, cluster: &dyn Cluster, now: Timestamp) -> String {
+fn preview_evictions(rule: &DeviceTaintRule, cluster: &dyn ClusterView, now: Timestamp) -> String {
     let mut published = 0;
     for pool in cluster.pools() {
         let newest = pool.iter().map(|slice| slice.spec.pool.generation).max();
@@ -118,13 +118,13 @@ mod tests {
     use serde_json::{Value, json};
 
     use super::*;
-    use crate::device_taint_eviction::{self, Observed};
+    use crate::device_taint_eviction::{self, ObservedState};
     use crate::testing::{at, object, pod, status, writes, written};
 
     /// One pod in this phase uses device `x`, and tolerates the key `slow` for 30 seconds.
     struct OnePod(&'static str);
 
-    impl Cluster for OnePod {
+    impl ClusterView for OnePod {
         fn claims(&self) -> Vec<Arc<ResourceClaim>> {
             let tolerations = json!([{"key": "slow", "operator": "Exists", "tolerationSeconds": 30}]);
             let result = json!({"driver": "d", "pool": "p", "device": "x", "tolerations": tolerations});
@@ -164,7 +164,7 @@ mod tests {
     fn a_rule_evicts_from_the_devices_that_it_selects() {
         let check = |rule: DeviceTaintRule, expected: (bool, Option<u64>)| {
             let cluster = OnePod("Running");
-            let observed = Observed { slices: &|_, _| Vec::new(), pod: &|name| cluster.pod("", name) };
+            let observed = ObservedState { slices: &|_, _| Vec::new(), pod: &|name| cluster.pod("", name) };
             let plan = device_taint_eviction::plan(&cluster.claims()[0], &observed, &[Arc::new(rule)], at(10));
             assert!(plan.ops.iter().all(|op| op.guard.is_some()));
             assert_eq!((!writes(&plan).is_empty(), plan.requeue_after.map(|after| after.as_secs())), expected);

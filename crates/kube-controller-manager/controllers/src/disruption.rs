@@ -9,7 +9,7 @@ use k8s_openapi::api::policy::v1::{PodDisruptionBudget, PodDisruptionBudgetSpec,
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{Condition, OwnerReference, Time};
 use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
 
-use crate::meta::{Meta, Round, after_seconds, scaled_value, time};
+use crate::meta::{Meta, Rounding, after_seconds, scaled_value, time};
 use crate::plan::{Event, Op, Plan, normal, reference, warning};
 use crate::{pods, selector};
 
@@ -20,7 +20,7 @@ const RETRY_INTERVAL: Duration = Duration::from_secs(30);
 const SYNC_FAILED: &str = "SyncFailed";
 const DISRUPTION_ALLOWED: &str = "DisruptionAllowed";
 
-pub struct Observed<'a> {
+pub struct ObservedState<'a> {
     pub budget: &'a PodDisruptionBudget,
     /// The pods in the PDB's namespace.
     pub pods: &'a [Arc<Pod>],
@@ -35,7 +35,7 @@ struct ExpectedCounts {
     desired: i32,
 }
 
-pub fn plan(observed: &Observed, now: jiff::Timestamp) -> Plan {
+pub fn plan(observed: &ObservedState, now: jiff::Timestamp) -> Plan {
     let mut plan = Plan::default();
     let (budget, Some(spec)) = (observed.budget, &observed.budget.spec) else { return plan };
     let pods: Vec<&Arc<Pod>> = observed
@@ -73,7 +73,7 @@ pub fn plan(observed: &Observed, now: jiff::Timestamp) -> Plan {
 }
 
 /// Returns a warning if several PDBs select the pod, which makes evicting it impossible.
-pub fn overlap(pod: &Pod, budgets: &[Arc<PodDisruptionBudget>]) -> Option<Event> {
+pub fn multiple_pdbs_warning(pod: &Pod, budgets: &[Arc<PodDisruptionBudget>]) -> Option<Event> {
     let first = budgets.iter().map(|budget| budget.name()).min().filter(|_| budgets.len() > 1)?;
     let (namespace, name) = (pod.namespace(), pod.name());
     let message =
@@ -82,17 +82,17 @@ pub fn overlap(pod: &Pod, budgets: &[Arc<PodDisruptionBudget>]) -> Option<Event>
 }
 
 /// Whether the PDB is relative to the desired replicas of the pods' workloads.
-pub fn needs_scales(budget: &PodDisruptionBudget) -> bool {
+pub fn needs_workload_scales(budget: &PodDisruptionBudget) -> bool {
     let is_percentage = |spec: &PodDisruptionBudgetSpec| matches!(spec.min_available, Some(IntOrString::String(_)));
     budget.spec.as_ref().is_some_and(|spec| spec.max_unavailable.is_some() || is_percentage(spec))
 }
 
-fn expected_counts(observed: &Observed, pods: &[&Arc<Pod>], plan: &mut Plan) -> Result<ExpectedCounts, String> {
+fn expected_counts(observed: &ObservedState, pods: &[&Arc<Pod>], plan: &mut Plan) -> Result<ExpectedCounts, String> {
     use IntOrString::{Int, String as Text};
     let spec = observed.budget.spec.clone().unwrap_or_default();
     if let Some(max) = &spec.max_unavailable {
         let expected = expected_scale(observed, pods, plan)?;
-        let desired = (expected - scaled_value(max, expected, Round::Up)).max(0);
+        let desired = (expected - scaled_value(max, expected, Rounding::Up)).max(0);
         return Ok(ExpectedCounts { expected, desired });
     }
     match &spec.min_available {
@@ -101,14 +101,14 @@ fn expected_counts(observed: &Observed, pods: &[&Arc<Pod>], plan: &mut Plan) -> 
         }
         Some(text @ Text(_)) => {
             let expected = expected_scale(observed, pods, plan)?;
-            Ok(ExpectedCounts { expected, desired: scaled_value(text, expected, Round::Up) })
+            Ok(ExpectedCounts { expected, desired: scaled_value(text, expected, Rounding::Up) })
         }
         None => Ok(ExpectedCounts { expected: 0, desired: 0 }),
     }
 }
 
 /// Sums the desired replicas of the pods' workloads, counting each workload once.
-fn expected_scale(observed: &Observed, pods: &[&Arc<Pod>], plan: &mut Plan) -> Result<i32, String> {
+fn expected_scale(observed: &ObservedState, pods: &[&Arc<Pod>], plan: &mut Plan) -> Result<i32, String> {
     let mut scales: HashMap<String, i32> = HashMap::new();
     for pod in pods {
         let Some(owner) = pod.controller() else { continue };
@@ -211,7 +211,8 @@ mod tests {
             })
             .collect();
         let scale = |_: &OwnerReference| Some(Ok(("o".to_owned(), 4)));
-        let status = status(&plan(&Observed { budget: &budget, pods: &pods, scale: &scale }, at(0))).expect("written");
+        let status =
+            status(&plan(&ObservedState { budget: &budget, pods: &pods, scale: &scale }, at(0))).expect("written");
         let number = |field: &str| status[field].as_i64().expect("a number");
         assert_eq!((number("disruptionsAllowed"), number("desiredHealthy"), number("expectedPods")), expected);
     }
@@ -234,7 +235,7 @@ mod tests {
         let pods = [crate::testing::pod("p", "o", json!({}), "Running", true), Arc::default()];
         for (scale, reason) in [(Some(1), "SufficientPods"), (None, "SyncFailed")] {
             let scale = |_: &OwnerReference| Some(Ok(("o".to_owned(), scale?)));
-            let plan = plan(&Observed { budget: &budget, pods: &pods, scale: &scale }, at(0));
+            let plan = plan(&ObservedState { budget: &budget, pods: &pods, scale: &scale }, at(0));
             assert_eq!(status(&plan).expect("written")["conditions"][0]["reason"], reason);
             assert_eq!(status(&plan).expect("written")["expectedPods"], 1);
             assert_eq!(plan.events[0].reason == "UnmanagedPods", reason != "SyncFailed");
@@ -247,7 +248,7 @@ mod tests {
             object(json!({"metadata": {"name": "b"}, "spec": {"selector": {}, "maxUnavailable": 1}}));
         let pods = ["a", "b"].map(|name| crate::testing::pod(name, name, json!({}), "Running", true));
         let scale = |owner: &OwnerReference| Some(Ok((owner.uid.clone(), i32::MAX)));
-        let plan = plan(&Observed { budget: &budget, pods: &pods, scale: &scale }, at(0));
+        let plan = plan(&ObservedState { budget: &budget, pods: &pods, scale: &scale }, at(0));
         assert_eq!(status(&plan).expect("written")["expectedPods"], i32::MAX);
     }
 }

@@ -157,12 +157,12 @@ fn plan_family(observed: &Observed, family: &str, plan: &mut Plan) {
 }
 
 fn trigger_time(observed: &Observed, family: &str, wanted: &BTreeMap<Vec<Port>, Endpoints>) -> Option<Timestamp> {
-    fn serving<'a>(endpoints: impl Iterator<Item = &'a Endpoint>) -> HashSet<&'a str> {
+    fn serving_pod_uids<'a>(endpoints: impl Iterator<Item = &'a Endpoint>) -> HashSet<&'a str> {
         let serving = endpoints.filter(|of| of.conditions.as_ref().is_some_and(|is| is.serving == Some(true)));
         serving.filter_map(|endpoint| endpoint.target_ref.as_ref()?.uid.as_deref()).collect()
     }
     let of_family = observed.slices.iter().filter(|slice| slice.address_type == family);
-    let before = serving(of_family.flat_map(|slice| slice.endpoints.iter().flatten()));
+    let before = serving_pod_uids(of_family.flat_map(|slice| slice.endpoints.iter().flatten()));
     let changed_readiness = observed.pods.iter().map(Arc::as_ref).filter(|pod| {
         pods::is_ready(pod) != before.contains(pod.uid()) && wanted.values().any(|of| of.contains_key(pod.uid()))
     });
@@ -177,7 +177,7 @@ fn has_hints(observed: &Observed, family: &str) -> bool {
 fn add_topology_hints(observed: &Observed, family: &str, wanted: &mut BTreeMap<Vec<Port>, Endpoints>, plan: &mut Plan) {
     let mut endpoints: Vec<&mut Endpoint> = wanted.values_mut().flat_map(Endpoints::values_mut).collect();
     let about = reference(observed.service);
-    match topology::hint(&mut endpoints, &(observed.nodes)()) {
+    match topology::assign_hints(&mut endpoints, &(observed.nodes)()) {
         Ok(()) if has_hints(observed, family) => {}
         Ok(()) => {
             let message = format!("Topology Aware Hints has been enabled, addressType: {family}");
@@ -208,7 +208,7 @@ struct SliceTemplate<'a> {
 
 fn pack_into_slices(template: &SliceTemplate, mut wanted: Endpoints, slices: &[&Arc<EndpointSlice>], plan: &mut Plan) {
     let service = template.service;
-    let mut drafts: Vec<SliceDraft> = slices.iter().map(|slice| keep_wanted(slice, &mut wanted)).collect();
+    let mut drafts: Vec<SliceDraft> = slices.iter().map(|slice| keep_wanted_endpoints(slice, &mut wanted)).collect();
     let mut unplaced: Vec<Endpoint> = wanted.into_values().collect();
     for draft in &mut drafts {
         draft.changed |= draft.slice.meta().labels.as_ref() != Some(&slice_labels(service));
@@ -242,7 +242,7 @@ fn pack_into_slices(template: &SliceTemplate, mut wanted: Endpoints, slices: &[&
 }
 
 /// Keeps the slice's endpoints that are still wanted, updates them, and removes them from `wanted`.
-fn keep_wanted<'a>(slice: &'a Arc<EndpointSlice>, wanted: &mut Endpoints) -> SliceDraft<'a> {
+fn keep_wanted_endpoints<'a>(slice: &'a Arc<EndpointSlice>, wanted: &mut Endpoints) -> SliceDraft<'a> {
     let old: &[Endpoint] = slice.endpoints.as_deref().unwrap_or_default();
     let uid = |endpoint: &Endpoint| endpoint.target_ref.as_ref().and_then(|target| target.uid.clone());
     let endpoints: Vec<Endpoint> = old.iter().filter_map(|endpoint| wanted.remove(&uid(endpoint)?)).collect();

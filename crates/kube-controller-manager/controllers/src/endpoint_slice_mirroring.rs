@@ -14,7 +14,7 @@ use crate::endpoints::LAST_APPLIED;
 use crate::meta::{Meta, controller_reference};
 use crate::metrics::{MIRROR_ADDED, MIRROR_CHANGES, MIRROR_REMOVED, MIRROR_SKIPPED, MIRROR_UPDATED};
 use crate::plan::{Op, Plan, reference, warning};
-use crate::service_pods::{LAST_CHANGE, canonical};
+use crate::service_pods::{TRIGGER_TIME_ANNOTATION, canonical};
 
 pub const CONTROLLER: &str = "endpointslicemirroring-controller.k8s.io";
 const SKIP_MIRROR_LABEL: &str = "endpointslice.kubernetes.io/skip-mirror";
@@ -22,14 +22,14 @@ const LEADER_ANNOTATION: &str = "control-plane.alpha.kubernetes.io/leader";
 /// The maximum number of addresses mirrored from one subset. The rest are skipped.
 pub(crate) const MAX_PER_SUBSET: usize = 1000;
 
-pub struct Observed<'a> {
+pub struct ObservedState<'a> {
     pub endpoints: Option<&'a Endpoints>,
     pub service: Option<&'a Service>,
     /// The slices that are labeled with the Service's name and as managed by this controller.
     pub slices: &'a [Arc<EndpointSlice>],
 }
 
-pub fn plan(observed: &Observed) -> Plan {
+pub fn plan(observed: &ObservedState) -> Plan {
     let mut plan = Plan::default();
     let mut left: Vec<&Arc<EndpointSlice>> = observed.slices.iter().filter(|slice| !slice.deleting()).collect();
     if let Some(endpoints) = observed.endpoints.filter(|endpoints| is_mirrored(endpoints, observed.service)) {
@@ -49,7 +49,7 @@ pub fn plan(observed: &Observed) -> Plan {
                     None => continue,
                 },
             };
-            plan.push(with_event(op, endpoints));
+            plan.push(with_failure_event(op, endpoints));
         }
     }
     plan.ops.extend(left.into_iter().map(|slice| with_change_sample(per_family_op(Op::delete, slice), "delete")));
@@ -158,7 +158,7 @@ fn metadata(endpoints: &Endpoints) -> ObjectMeta {
     labels.insert(MANAGED_BY.into(), CONTROLLER.into());
     let mut annotations = endpoints.meta().annotations.clone().unwrap_or_default();
     annotations.remove(LAST_APPLIED);
-    annotations.remove(LAST_CHANGE);
+    annotations.remove(TRIGGER_TIME_ANNOTATION);
     ObjectMeta {
         generate_name: Some(format!("{}-", endpoints.name())),
         namespace: endpoints.meta().namespace.clone(),
@@ -180,7 +180,7 @@ fn updated(current: &EndpointSlice, wanted: EndpointSlice) -> Option<EndpointSli
     (changed != *current).then_some(changed)
 }
 
-fn with_event(op: Op, endpoints: &Endpoints) -> Op {
+fn with_failure_event(op: Op, endpoints: &Endpoints) -> Op {
     let message = format!(
         "Error updating mirrored Endpoint Slices for Endpoints {}/{}: {{error}}",
         endpoints.namespace(),
@@ -229,7 +229,7 @@ mod tests {
     }
 
     fn run(endpoints: &Endpoints, service: &Service, slices: &[Arc<EndpointSlice>]) -> Plan {
-        plan(&Observed { endpoints: Some(endpoints), service: Some(service), slices })
+        plan(&ObservedState { endpoints: Some(endpoints), service: Some(service), slices })
     }
 
     #[test]
@@ -258,7 +258,7 @@ mod tests {
         check(json!({"labels": {SKIP_MIRROR_LABEL: "true"}}), Value::Null, false);
         check(json!({"annotations": {LEADER_ANNOTATION: "{}"}}), Value::Null, false);
         let slices = made(&run(&endpoints(json!({}), both()), &service(Value::Null), &[]));
-        let orphaned = plan(&Observed { endpoints: None, service: None, slices: &slices });
+        let orphaned = plan(&ObservedState { endpoints: None, service: None, slices: &slices });
         assert_eq!(writes(&orphaned).len(), 2);
     }
 
@@ -299,7 +299,7 @@ mod tests {
     #[test]
     fn each_family_has_its_own_write_sequence() {
         let (endpoints, service) = (endpoints(json!({}), both()), service(Value::Null));
-        let plan = plan(&Observed { endpoints: Some(&endpoints), service: Some(&service), slices: &[] });
+        let plan = plan(&ObservedState { endpoints: Some(&endpoints), service: Some(&service), slices: &[] });
         assert_eq!(Vec::from_iter(plan.ops.iter().map(|op| op.sequence)), [0, 1]);
     }
 }

@@ -19,7 +19,7 @@ const MANAGED_BY: &str = "endpoints.kubernetes.io/managed-by";
 const CONTROLLER: &str = "endpoint-controller";
 pub(crate) const LAST_APPLIED: &str = "kubectl.kubernetes.io/last-applied-configuration";
 
-pub struct Observed<'a> {
+pub struct ObservedState<'a> {
     /// `None` once the Service is gone.
     pub service: Option<&'a Service>,
     pub endpoints: Option<&'a Endpoints>,
@@ -34,7 +34,7 @@ struct AddressGroup {
     not_ready: BTreeMap<String, EndpointAddress>,
 }
 
-pub fn plan(observed: &Observed) -> Plan {
+pub fn plan(observed: &ObservedState) -> Plan {
     let mut plan = Plan::default();
     let Some(service) = observed.service else {
         // Delete only Endpoints with this controller's label. Others were created by a user.
@@ -71,12 +71,12 @@ pub fn is_leftover_of(endpoints: &Endpoints, deleted: &Service) -> bool {
         && version(&endpoints.metadata).zip(version(&deleted.metadata)).is_some_and(|(written, gone)| written < gone)
 }
 
-fn trigger_time(service: &Service, observed: &Observed, wanted: &Endpoints) -> Option<Timestamp> {
-    fn ready(endpoints: &Endpoints) -> BTreeSet<&str> {
+fn trigger_time(service: &Service, observed: &ObservedState, wanted: &Endpoints) -> Option<Timestamp> {
+    fn ready_pod_uids(endpoints: &Endpoints) -> BTreeSet<&str> {
         let addresses = endpoints.subsets.iter().flatten().flat_map(|subset| subset.addresses.iter().flatten());
         addresses.filter_map(|address| address.target_ref.as_ref()?.uid.as_deref()).collect()
     }
-    let (before, after) = (observed.endpoints.map(ready).unwrap_or_default(), ready(wanted));
+    let (before, after) = (observed.endpoints.map(ready_pod_uids).unwrap_or_default(), ready_pod_uids(wanted));
     let changed_readiness = observed.pods.iter().map(Arc::as_ref).filter(|pod| {
         let is_listed = after.contains(pod.uid());
         is_listed != before.contains(pod.uid()) && is_listed == pods::is_ready(pod)
@@ -195,16 +195,16 @@ mod tests {
     fn ready_and_unready_addresses_are_listed_separately() {
         let service = service();
         let pods = [pod("a", "10.0.0.1", true), pod("b", "10.0.0.2", false)];
-        let created = plan(&Observed { service: Some(&service), endpoints: None, pods: &pods });
+        let created = plan(&ObservedState { service: Some(&service), endpoints: None, pods: &pods });
         let crate::plan::Verb::Create(value) = &created.ops[0].verb else { panic!("{created:?}") };
         let subset = &value["subsets"][0];
         assert_eq!(subset["addresses"][0]["ip"], "10.0.0.1");
         assert_eq!(subset["notReadyAddresses"][0]["targetRef"]["name"], "b");
         assert_eq!(value["metadata"]["labels"], json!({"a": "b", MANAGED_BY: CONTROLLER}));
         let current: Endpoints = object(value.clone());
-        let again = plan(&Observed { service: Some(&service), endpoints: Some(&current), pods: &pods });
+        let again = plan(&ObservedState { service: Some(&service), endpoints: Some(&current), pods: &pods });
         assert!(again.is_empty());
-        let gone = plan(&Observed { service: None, endpoints: Some(&current), pods: &[] });
+        let gone = plan(&ObservedState { service: None, endpoints: Some(&current), pods: &[] });
         assert_eq!(writes(&gone), ["delete endpoints/web"]);
     }
 
@@ -213,7 +213,7 @@ mod tests {
         let pods: Vec<Arc<Pod>> =
             (0..1001).map(|n| pod(&format!("p{n}"), &format!("10.0.{}.{}", n / 256, n % 256), true)).collect();
         let service = service();
-        let plan = plan(&Observed { service: Some(&service), endpoints: None, pods: &pods });
+        let plan = plan(&ObservedState { service: Some(&service), endpoints: None, pods: &pods });
         let crate::plan::Verb::Create(value) = &plan.ops[0].verb else { panic!("created") };
         assert_eq!(value["subsets"][0]["addresses"].as_array().map(Vec::len), Some(1000));
         assert_eq!(value["metadata"]["annotations"][OVER_CAPACITY], "truncated");
@@ -225,9 +225,15 @@ mod tests {
         service.metadata.creation_timestamp = Some(crate::meta::time(crate::testing::at(60)));
         let mut current: Option<Endpoints> = None;
         let mut after = |pods: &[Arc<Pod>]| {
-            let plan = plan(&Observed { service: Some(&service), endpoints: current.as_ref(), pods });
+            let plan = plan(&ObservedState { service: Some(&service), endpoints: current.as_ref(), pods });
             let written: Endpoints = crate::testing::written(plan.ops.first()?);
-            Some(current.insert(written).annotation(service_pods::LAST_CHANGE).unwrap_or_default().to_owned())
+            Some(
+                current
+                    .insert(written)
+                    .annotation(service_pods::TRIGGER_TIME_ANNOTATION)
+                    .unwrap_or_default()
+                    .to_owned(),
+            )
         };
         assert_eq!(after(&[pod("a", "10.0.0.1", false)]).as_deref(), Some("1970-01-01T00:01:00Z"));
         assert_eq!(after(&[pod("a", "10.0.0.1", true)]).as_deref(), Some("1970-01-01T00:00:00Z"));

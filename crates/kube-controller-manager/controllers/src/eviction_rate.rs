@@ -20,7 +20,7 @@ pub struct Rates {
 }
 
 #[derive(Clone, Copy, Debug, Default)]
-pub struct Zone {
+pub struct ZoneNodeCounts {
     pub ready: usize,
     pub not_ready: usize,
 }
@@ -31,7 +31,7 @@ const MAX_TOLERATED_UNREADY: usize = 2;
 impl Rates {
     /// Returns a zone's eviction rate. A zone without any ready node has the normal rate, provided that other zones
     /// have one.
-    pub fn of(&self, zone: Zone) -> f64 {
+    pub fn rate_for_zone(&self, zone: ZoneNodeCounts) -> f64 {
         let all = zone.ready + zone.not_ready;
         let share = zone.not_ready as f64 / all.max(1) as f64;
         if zone.ready == 0 || zone.not_ready <= MAX_TOLERATED_UNREADY || share < self.unhealthy {
@@ -108,7 +108,7 @@ mod tests {
     #[test]
     fn the_eviction_rate_falls_as_more_nodes_are_not_ready() {
         let check = |ready, not_ready, expected: f64| {
-            let rate = RATES.of(Zone { ready, not_ready });
+            let rate = RATES.rate_for_zone(ZoneNodeCounts { ready, not_ready });
             assert!((rate - expected).abs() < f64::EPSILON, "{ready} ready, {not_ready} not ready: {rate}");
         };
         check(3, 0, 0.1);

@@ -20,7 +20,7 @@ pub type Uid = String;
 
 /// An object's metadata that matters for ownership.
 #[derive(Clone, Debug)]
-pub struct Node {
+pub struct GraphNode {
     pub target: Target,
     pub uid: Uid,
     pub resource_version: Option<String>,
@@ -29,7 +29,7 @@ pub struct Node {
     pub finalizers: Vec<String>,
 }
 
-impl Node {
+impl GraphNode {
     pub fn new(kind: &Kind, meta: &ObjectMeta) -> Self {
         Self {
             target: Target {
@@ -74,7 +74,7 @@ pub enum OwnerState {
 #[derive(Debug, Default)]
 pub struct Graph {
     /// The nodes are boxed to save memory, because up to half of a large hash table's slots are empty.
-    nodes: HashMap<Uid, Box<Node>>,
+    nodes: HashMap<Uid, Box<GraphNode>>,
     dependents: HashMap<Uid, BTreeSet<Uid>>,
     /// Owners whose deletion was observed and that still have dependents, and whether each was namespaced. They cannot
     /// be looked up if their CRD has been deleted too.
@@ -82,16 +82,16 @@ pub struct Graph {
 }
 
 impl Graph {
-    pub fn node(&self, uid: &str) -> Option<&Node> {
+    pub fn node(&self, uid: &str) -> Option<&GraphNode> {
         self.nodes.get(uid).map(Box::as_ref)
     }
 
-    fn dependents(&self, uid: &str) -> impl Iterator<Item = &Node> {
+    fn dependents(&self, uid: &str) -> impl Iterator<Item = &GraphNode> {
         self.dependents.get(uid).into_iter().flatten().filter_map(|uid| self.node(uid))
     }
 
     /// Adds or updates an object. Returns the objects to queue.
-    pub fn observe(&mut self, node: Node) -> Vec<Uid> {
+    pub fn add_or_update(&mut self, node: GraphNode) -> Vec<Uid> {
         let uid = node.uid.clone();
         let old = self.node(&uid);
         let needs_sync = !node.owners.is_empty() || node.is_deleting_dependents() || node.is_orphaning();
@@ -112,7 +112,7 @@ impl Graph {
             self.dependents.entry(owner.uid.clone()).or_default().insert(uid.clone());
         }
         self.nodes.insert(uid.clone(), Box::new(node));
-        affected.retain(|owner| self.node(owner).is_some_and(Node::is_deleting_dependents));
+        affected.retain(|owner| self.node(owner).is_some_and(GraphNode::is_deleting_dependents));
         if needs_sync {
             affected.push(uid);
         }
@@ -138,7 +138,7 @@ impl Graph {
     }
 
     fn waiting_owners(&self, owners: &[OwnerReference]) -> Vec<Uid> {
-        let waits = |owner: &&OwnerReference| self.node(&owner.uid).is_some_and(Node::is_deleting_dependents);
+        let waits = |owner: &&OwnerReference| self.node(&owner.uid).is_some_and(GraphNode::is_deleting_dependents);
         owners.iter().filter(waits).map(|owner| owner.uid.clone()).collect()
     }
 
@@ -153,7 +153,7 @@ impl Graph {
     }
 
     /// Returns an owner's state according to the graph. A namespaced owner must be in the dependent's namespace.
-    pub fn owner_state(&self, dependent: &Node, owner: &OwnerReference) -> OwnerState {
+    pub fn owner_state(&self, dependent: &GraphNode, owner: &OwnerReference) -> OwnerState {
         let Some(found) = self.node(&owner.uid) else {
             let is_resolved = |&had_namespace: &bool| !had_namespace || dependent.target.namespace.is_some();
             let is_gone = self.deleted.get(&owner.uid).is_some_and(is_resolved);
@@ -188,15 +188,15 @@ impl Graph {
     }
 
     /// Orphans the dependents before removing the finalizer, so that the work resumes after a crash in between.
-    fn release_dependents(&self, node: &Node, plan: &mut Plan) {
+    fn release_dependents(&self, node: &GraphNode, plan: &mut Plan) {
         for dependent in self.dependents(&node.uid) {
             plan.push(drop_owners(dependent, &[node.uid.as_str()]).independent());
         }
-        plan.push(drop_finalizer(node, ORPHAN).after(self.dependents(&node.uid).map(|it| it.target.clone())));
+        plan.push(drop_finalizer(node, ORPHAN).depending_on(self.dependents(&node.uid).map(|it| it.target.clone())));
     }
 
-    fn await_dependents(&self, node: &Node, plan: &mut Plan) -> Vec<Uid> {
-        let blocks = |dependent: &&Node| {
+    fn await_dependents(&self, node: &GraphNode, plan: &mut Plan) -> Vec<Uid> {
+        let blocks = |dependent: &&GraphNode| {
             dependent.owners.iter().any(|owner| owner.uid == node.uid && owner.block_owner_deletion == Some(true))
         };
         if !self.dependents(&node.uid).any(|dependent| blocks(&dependent)) {
@@ -205,11 +205,11 @@ impl Graph {
         self.dependents(&node.uid).filter(|dependent| !dependent.deleting).map(|node| node.uid.clone()).collect()
     }
 
-    fn plan_dependent(&self, node: &Node, state: &dyn Fn(&OwnerReference) -> OwnerState, plan: &mut Plan) {
+    fn plan_dependent(&self, node: &GraphNode, state: &dyn Fn(&OwnerReference) -> OwnerState, plan: &mut Plan) {
         let states: Vec<(&OwnerReference, OwnerState)> =
             node.owners.iter().map(|owner| (owner, state(owner))).collect();
         let misplaced = |owner: &&OwnerReference| self.node(&owner.uid).is_some_and(|found| !is_in_scope(found, node));
-        plan.events.extend(node.owners.iter().filter(misplaced).map(|owner| invalid_namespace(node, owner)));
+        plan.events.extend(node.owners.iter().filter(misplaced).map(|owner| invalid_namespace_event(node, owner)));
         let has = |wanted| states.iter().any(|(_, state)| *state == wanted);
         if has(OwnerState::Unknown) {
             return;
@@ -229,7 +229,7 @@ impl Graph {
         let mut version = node.resource_version.clone();
         let policy = if has(OwnerState::Waiting) && self.dependents(&node.uid).next().is_some() {
             // Break ownership cycles, in which two objects would wait for each other forever.
-            if self.dependents(&node.uid).any(Node::is_deleting_dependents) {
+            if self.dependents(&node.uid).any(GraphNode::is_deleting_dependents) {
                 plan.push(unblock_owners(node));
                 version = None;
             }
@@ -245,7 +245,7 @@ impl Graph {
     }
 }
 
-fn delete(node: &Node, resource_version: Option<String>, propagation: Propagation) -> Op {
+fn delete(node: &GraphNode, resource_version: Option<String>, propagation: Propagation) -> Op {
     let verb = Verb::Delete {
         uid: Some(node.uid.clone()),
         resource_version,
@@ -257,19 +257,19 @@ fn delete(node: &Node, resource_version: Option<String>, propagation: Propagatio
 
 /// Custom resources do not support strategic merge patches, so lists are replaced whole, with a resourceVersion
 /// precondition.
-fn patch_metadata(node: &Node, mut metadata: Value) -> Op {
+fn patch_metadata(node: &GraphNode, mut metadata: Value) -> Op {
     metadata["uid"] = json!(node.uid);
     metadata["resourceVersion"] = json!(node.resource_version);
     let verb = Verb::Patch { patch: json!({"metadata": metadata}), kind: PatchType::Merge, subresource: None };
     Op::new(node.target.clone(), verb)
 }
 
-fn drop_owners(node: &Node, gone: &[&str]) -> Op {
+fn drop_owners(node: &GraphNode, gone: &[&str]) -> Op {
     let left: Vec<&OwnerReference> = node.owners.iter().filter(|owner| !gone.contains(&owner.uid.as_str())).collect();
     patch_metadata(node, json!({"ownerReferences": left}))
 }
 
-fn unblock_owners(node: &Node) -> Op {
+fn unblock_owners(node: &GraphNode) -> Op {
     let owners: Vec<OwnerReference> = node
         .owners
         .iter()
@@ -279,16 +279,16 @@ fn unblock_owners(node: &Node) -> Op {
     patch_metadata(node, json!({"ownerReferences": owners}))
 }
 
-fn drop_finalizer(node: &Node, finalizer: &str) -> Op {
+fn drop_finalizer(node: &GraphNode, finalizer: &str) -> Op {
     let left: Vec<&String> = node.finalizers.iter().filter(|name| *name != finalizer).collect();
     patch_metadata(node, json!({"finalizers": left}))
 }
 
-fn is_in_scope(owner: &Node, dependent: &Node) -> bool {
+fn is_in_scope(owner: &GraphNode, dependent: &GraphNode) -> bool {
     owner.target.namespace.is_none() || owner.target.namespace == dependent.target.namespace
 }
 
-fn invalid_namespace(dependent: &Node, owner: &OwnerReference) -> Event {
+fn invalid_namespace_event(dependent: &GraphNode, owner: &OwnerReference) -> Event {
     let Target { kind, namespace, name } = dependent.target.clone();
     let (within, OwnerReference { api_version, kind: of, name: called, uid, .. }) =
         (namespace.clone().unwrap_or_default(), owner);
@@ -311,9 +311,9 @@ mod tests {
     use super::*;
     use crate::testing::{event_lines, object, writes};
 
-    fn node(uid: &str, namespace: Option<&str>, owners: Value) -> Node {
+    fn node(uid: &str, namespace: Option<&str>, owners: Value) -> GraphNode {
         let meta = object(json!({"name": uid, "uid": uid, "namespace": namespace, "ownerReferences": owners}));
-        Node::new(&Kind::of::<k8s_openapi::api::core::v1::ConfigMap>(), &meta)
+        GraphNode::new(&Kind::of::<k8s_openapi::api::core::v1::ConfigMap>(), &meta)
     }
 
     #[test]
@@ -322,8 +322,8 @@ mod tests {
             let dependent =
                 node("d", namespace, json!([{"apiVersion": "v1", "kind": "ConfigMap", "name": "o", "uid": "o"}]));
             let mut graph = Graph::default();
-            graph.observe(node("o", Some("here"), Value::Null));
-            graph.observe(dependent.clone());
+            graph.add_or_update(node("o", Some("here"), Value::Null));
+            graph.add_or_update(dependent.clone());
             let (plan, _) = graph.plan("d", &|owner| graph.owner_state(&dependent, owner));
             assert_eq!(writes(&plan), expected, "{namespace:?}");
             assert_eq!(event_lines(&plan).len(), warnings);
@@ -338,9 +338,9 @@ mod tests {
         let mut graph = Graph::default();
         let owners = json!([{"apiVersion": "v1", "kind": "X", "name": "o", "uid": "o"}]);
         let (own, foreign) = (node("d", Some("ns"), owners.clone()), node("c", None, owners));
-        let own = Node { resource_version: Some("7".into()), ..own };
+        let own = GraphNode { resource_version: Some("7".into()), ..own };
         for node in [node("o", Some("ns"), json!([])), own.clone(), foreign.clone()] {
-            graph.observe(node);
+            graph.add_or_update(node);
         }
         graph.mark_deleted("o");
         assert_eq!(graph.owner_state(&foreign, &foreign.owners[0]), OwnerState::Unknown);
@@ -357,9 +357,9 @@ mod tests {
     fn a_refused_dependent_holds_up_only_its_owner() {
         let (mut graph, mut plan) = (Graph::default(), Plan::default());
         let owner = node("o", None, json!([]));
-        graph.observe(owner.clone());
+        graph.add_or_update(owner.clone());
         for uid in ["a", "b"] {
-            graph.observe(node(uid, None, json!([{"apiVersion": "v1", "kind": "X", "name": "o", "uid": "o"}])));
+            graph.add_or_update(node(uid, None, json!([{"apiVersion": "v1", "kind": "X", "name": "o", "uid": "o"}])));
         }
         graph.release_dependents(&owner, &mut plan);
         let [a, b, last] = &plan.ops[..] else { panic!("{plan:?}") };

@@ -26,7 +26,7 @@ use crate::stateful_set::max_unavailable;
 use crate::volume::metrics::{csi_plugin, is_attached, plugin};
 
 #[derive(Debug, Default)]
-pub struct Observed {
+pub struct ObservedState {
     pub nodes: Vec<Arc<Node>>,
     pub volumes: Vec<Arc<PersistentVolume>>,
     pub claims: Vec<Arc<PersistentVolumeClaim>>,
@@ -43,14 +43,14 @@ pub struct Observed {
 }
 
 /// A gauge's values by label values.
-type Rows = BTreeMap<Vec<String>, f64>;
+type SeriesValues = BTreeMap<Vec<String>, f64>;
 
 #[derive(Debug)]
 pub struct Gauge {
     pub name: &'static str,
     pub labels: &'static [&'static str],
     pub help: &'static str,
-    pub read: fn(&Observed) -> Rows,
+    pub read: fn(&ObservedState) -> SeriesValues,
 }
 
 macro_rules! gauges {
@@ -116,31 +116,31 @@ fn row<const N: usize>(labels: [&str; N], value: impl Into<f64>) -> (Vec<String>
 }
 
 /// Sums the values by labels. Labels whose values are all zero still get a row.
-fn sum(all: impl Iterator<Item = (Vec<String>, f64)>) -> Rows {
-    let mut rows = Rows::new();
+fn sum(all: impl Iterator<Item = (Vec<String>, f64)>) -> SeriesValues {
+    let mut rows = SeriesValues::new();
     all.for_each(|(labels, value)| *rows.entry(labels).or_default() += value);
     rows
 }
 
-fn total(count: usize) -> Rows {
+fn total(count: usize) -> SeriesValues {
     [row([], count as f64)].into()
 }
 
-fn nodes_by_zone(of: &Observed, counts: fn(&Node) -> bool) -> Rows {
+fn nodes_by_zone(of: &ObservedState, counts: fn(&Node) -> bool) -> SeriesValues {
     sum(of.nodes.iter().map(|node| row([&zone_of(node)], counts(node))))
 }
 
-fn zone_health(of: &Observed) -> Rows {
+fn zone_health(of: &ObservedState) -> SeriesValues {
     let zones = nodes_by_zone(of, is_ready).into_iter().zip(nodes_by_zone(of, |_| true).into_values());
     zones.map(|((zone, ready), all)| (zone, 100.0 * ready / all)).collect()
 }
 
-fn cidr_pools(of: &Observed, read: fn(f64, f64) -> f64) -> Rows {
+fn cidr_pools(of: &ObservedState, read: fn(f64, f64) -> f64) -> SeriesValues {
     let taken = |pool: &Pool| of.nodes.iter().filter(|node| pool.has_cidr_of(node)).count() as f64;
     sum(of.pools.iter().map(|pool| row([&pool.cluster.to_string()], read(taken(pool), pool.size().into()))))
 }
 
-fn pv_counts(of: &Observed, bound: bool) -> Rows {
+fn pv_counts(of: &ObservedState, bound: bool) -> SeriesValues {
     sum(of.volumes.iter().map(|volume| {
         let class = volume.spec.as_ref().and_then(|spec| spec.storage_class_name.as_deref());
         let phase = volume.status.as_ref().and_then(|status| status.phase.as_deref());
@@ -148,25 +148,25 @@ fn pv_counts(of: &Observed, bound: bool) -> Rows {
     }))
 }
 
-fn pvs_by_plugin(of: &Observed) -> Rows {
+fn pvs_by_plugin(of: &ObservedState) -> SeriesValues {
     sum(of.volumes.iter().filter_map(|one| Some(row([&plugin(one), one.spec.as_ref()?.volume_mode.as_ref()?], 1))))
 }
 
-fn pvc_counts(of: &Observed, bound: bool) -> Rows {
+fn pvc_counts(of: &ObservedState, bound: bool) -> SeriesValues {
     sum(of.claims.iter().map(|claim| {
         let attributes = claim.spec.as_ref().and_then(|spec| spec.volume_attributes_class_name.as_deref());
         row([claim.namespace(), class_of(claim), attributes.unwrap_or_default()], is_bound(claim) == bound)
     }))
 }
 
-fn attachments_by_state(of: &Observed) -> Rows {
+fn attachments_by_state(of: &ObservedState) -> SeriesValues {
     sum(of.attachments.iter().flat_map(|one| {
         let states = [("desired_state_of_world", !one.deleting()), ("actual_state_of_world", is_attached(one))];
         states.map(|(state, holds)| row([&csi_plugin(&one.spec.attacher), state], holds))
     }))
 }
 
-fn device_claims(of: &Observed) -> Rows {
+fn device_claims(of: &ObservedState) -> SeriesValues {
     let sources = [(api::extended::ANNOTATION, "extended_resource"), (POD_CLAIM_NAME, "resource_claim_template")];
     sum(of.device_claims.iter().map(|claim| {
         let source = sources.iter().find_map(|(mark, source)| claim.annotation(mark).and(Some(*source)));
@@ -175,7 +175,7 @@ fn device_claims(of: &Observed) -> Rows {
     }))
 }
 
-fn slices<'a>(of: &'a Observed, manager: &'a str) -> impl Iterator<Item = &'a EndpointSlice> {
+fn slices<'a>(of: &'a ObservedState, manager: &'a str) -> impl Iterator<Item = &'a EndpointSlice> {
     of.slices.iter().map(Arc::as_ref).filter(move |slice| slice.label(MANAGED_BY) == Some(manager))
 }
 
@@ -183,7 +183,7 @@ fn endpoint_count(slice: &EndpointSlice) -> usize {
     slice.endpoints.as_ref().map_or(0, Vec::len)
 }
 
-fn ideal_slice_count(of: &Observed, manager: &str, most: usize) -> Rows {
+fn ideal_slice_count(of: &ObservedState, manager: &str, most: usize) -> SeriesValues {
     let mut alike = BTreeMap::<_, usize>::new();
     for slice in slices(of, manager) {
         let ports = Vec::from_iter(slice.ports.iter().flatten().map(|port| (&port.name, port.port)));
@@ -194,7 +194,7 @@ fn ideal_slice_count(of: &Observed, manager: &str, most: usize) -> Rows {
 }
 
 /// `read` receives the spec and the number of available pods.
-fn stateful_sets(of: &Observed, read: fn(&StatefulSetSpec, i32) -> f64) -> Rows {
+fn stateful_sets(of: &ObservedState, read: fn(&StatefulSetSpec, i32) -> f64) -> SeriesValues {
     sum(of.stateful_sets.iter().filter_map(|set| {
         let (spec, available) = (&set.spec, set.status.as_ref().and_then(|status| status.available_replicas));
         Some(row(
@@ -215,7 +215,7 @@ mod tests {
     fn existing_objects_are_counted() {
         let node = |ready: &str| json!({"spec": {"podCIDR": "10.0.1.0/24"}, "status": {"conditions": [{"type": "Ready", "status": ready}]}});
         let slice = json!({"metadata": {"labels": {MANAGED_BY: SLICED}}, "addressType": "IPv4", "endpoints": [{"addresses": []}]});
-        let observed = Observed {
+        let observed = ObservedState {
             nodes: object(json!(["True", "True", "True", "Unknown"].map(node))),
             volumes: object(json!([{"spec": {"storageClassName": "fast"}, "status": {"phase": "Bound"}}])),
             claims: object(json!([{"metadata": {"namespace": "a"}}])),
@@ -225,7 +225,7 @@ mod tests {
             ),
             pools: vec![Pool::new("10.0.0.0/20".parse().expect("a network"), 24).expect("a pool")],
             max_endpoints: 2,
-            ..Observed::default()
+            ..ObservedState::default()
         };
         for (name, expected) in [
             ("zone_size", row([""], 4)),

@@ -18,7 +18,7 @@ pub const TRACKING_MAP: &str = "kube-apiserver-legacy-service-account-token-trac
 pub const INVALID_SINCE: &str = "kubernetes.io/legacy-token-invalid-since";
 const LAST_USED: &str = "kubernetes.io/legacy-token-last-used";
 /// The longest time between two checks of a generated token.
-pub const RECHECK: Duration = Duration::from_secs(24 * 60 * 60);
+pub const RECHECK_INTERVAL: Duration = Duration::from_secs(24 * 60 * 60);
 
 /// Invalidates a token that has been unused for `period`, and deletes it after another `period`. Before executing the
 /// plan, the caller must check that no pod uses the Secret ([`uses_secret`]).
@@ -31,7 +31,7 @@ pub fn plan(secret: &Secret, account: &ServiceAccount, tracking: &ConfigMap, per
         None => {}
         Some(due) if due > now => {
             plan.requeue_at(due, now);
-            plan.requeue(RECHECK);
+            plan.requeue(RECHECK_INTERVAL);
         }
         Some(_) if invalidated.is_some() => plan.push(Op::delete_unchanged(secret)),
         Some(_) => {
@@ -61,7 +61,7 @@ fn end_of_day(date: &str) -> Option<Timestamp> {
 }
 
 /// Whether a volume, environment variable or image pull secret of an untrimmed pod refers to the Secret.
-pub fn uses(pod: &Pod, secret: &str) -> bool {
+pub fn uses_secret(pod: &Pod, secret: &str) -> bool {
     codec::to_value(pod).ok().is_none_or(|pod| refers_to("spec", &pod["spec"], secret))
 }
 
@@ -101,8 +101,13 @@ mod tests {
             (OLD, json!({"name": "t", "labels": {INVALID_SINCE: OLD}}), "delete secrets/t"),
         ] {
             let (secret, tracking) = (object(json!({"metadata": metadata})), object(json!({"data": {"since": since}})));
-            let plan =
-                plan(&secret, &account, &tracking, 10 * RECHECK, "2020-01-31T00:00:00Z".parse().expect("a time"));
+            let plan = plan(
+                &secret,
+                &account,
+                &tracking,
+                10 * RECHECK_INTERVAL,
+                "2020-01-31T00:00:00Z".parse().expect("a time"),
+            );
             assert_eq!(writes(&plan).concat(), expected, "{since} {metadata}");
         }
     }
@@ -119,7 +124,7 @@ mod tests {
             json!({"containers": [{"env": [{"valueFrom": {"secretKeyRef": named}}]}]}),
         ] {
             let pod = object(json!({"spec": spec}));
-            assert!(uses(&pod, "t") && !uses(&pod, "v"), "{spec}");
+            assert!(uses_secret(&pod, "t") && !uses_secret(&pod, "v"), "{spec}");
         }
     }
 }

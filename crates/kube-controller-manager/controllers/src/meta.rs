@@ -92,13 +92,13 @@ pub(crate) fn nonzero(count: i32) -> Option<i32> {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Round {
+pub enum Rounding {
     Up,
     Down,
 }
 
 /// Resolves a number, or a percentage of `total`. A malformed percentage, which validation rejects, counts as zero.
-pub fn scaled_value(value: &IntOrString, total: i32, round: Round) -> i32 {
+pub fn scaled_value(value: &IntOrString, total: i32, round: Rounding) -> i32 {
     match value {
         IntOrString::Int(count) => *count,
         IntOrString::String(text) => {
@@ -107,8 +107,8 @@ pub fn scaled_value(value: &IntOrString, total: i32, round: Round) -> i32 {
             };
             let product = i128::from(percent) * i128::from(total);
             let whole = match round {
-                Round::Up => (product + 99).div_euclid(100),
-                Round::Down => product.div_euclid(100),
+                Rounding::Up => (product + 99).div_euclid(100),
+                Rounding::Down => product.div_euclid(100),
             };
             i32::try_from(whole).unwrap_or(i32::MAX)
         }
@@ -120,7 +120,10 @@ mod tests {
     use super::*;
 
     fn check(value: IntOrString, total: i32, up: i32, down: i32) {
-        assert_eq!((scaled_value(&value, total, Round::Up), scaled_value(&value, total, Round::Down)), (up, down));
+        assert_eq!(
+            (scaled_value(&value, total, Rounding::Up), scaled_value(&value, total, Rounding::Down)),
+            (up, down)
+        );
     }
 
     #[test]

@@ -70,8 +70,8 @@ type Problem = (&'static str, String);
 
 /// Returns for each condition its type, its reason and message on success, and those of the current problem, if any.
 fn condition_texts(result: &DeletionResult) -> [(&'static str, (&'static str, &'static str), Option<Problem>); 5] {
-    let remaining = describe(&result.remaining, |kind, count| format!("{kind} has {count} resource instances"));
-    let held = describe(&result.finalizers, |name, count| format!("{name} in {count} resource instances"));
+    let remaining = describe_counts(&result.remaining, |kind, count| format!("{kind} has {count} resource instances"));
+    let held = describe_counts(&result.finalizers, |name, count| format!("{name} in {count} resource instances"));
     [
         (
             "NamespaceDeletionDiscoveryFailure",
@@ -103,7 +103,7 @@ fn condition_texts(result: &DeletionResult) -> [(&'static str, (&'static str, &'
     ]
 }
 
-fn describe(counts: &BTreeMap<String, usize>, describe_one: impl Fn(&str, usize) -> String) -> Option<String> {
+fn describe_counts(counts: &BTreeMap<String, usize>, describe_one: impl Fn(&str, usize) -> String) -> Option<String> {
     let parts: Vec<String> = counts.iter().map(|(name, count)| describe_one(name, *count)).collect();
     (!parts.is_empty()).then(|| parts.join(", "))
 }

@@ -61,9 +61,9 @@ impl Pool {
 }
 
 /// CIDRs that were allocated but may not be in the cache yet. The key is the node's UID, because a name can be reused.
-pub type Reserved = BTreeMap<String, Vec<IpNet>>;
+pub type ReservedCidrs = BTreeMap<String, Vec<IpNet>>;
 
-pub struct Observed<'a> {
+pub struct ObservedState<'a> {
     pub node: &'a Node,
     pub nodes: &'a [Arc<Node>],
     pub pools: &'a [Pool],
@@ -71,7 +71,7 @@ pub struct Observed<'a> {
     pub services: &'a [IpNet],
 }
 
-pub fn plan(observed: &Observed, reserved: &mut Reserved) -> Plan {
+pub fn plan(observed: &ObservedState, reserved: &mut ReservedCidrs) -> Plan {
     let mut plan = Plan::default();
     reserved.retain(|uid, _| observed.nodes.iter().any(|node| node.uid() == uid && cidrs(node).is_empty()));
     if !cidrs(observed.node).is_empty() || observed.node.deleting() {
@@ -129,10 +129,10 @@ mod tests {
         Arc::new(node)
     }
 
-    fn check(nodes: &[Arc<Node>], reserved: &mut Reserved, expected: Option<&str>) {
+    fn check(nodes: &[Arc<Node>], reserved: &mut ReservedCidrs, expected: Option<&str>) {
         let pool = Pool::new("10.244.0.0/22".parse().expect("a network"), 24).expect("a pool");
         let services = ["10.244.3.0/25".parse().expect("a network")];
-        let plan = plan(&Observed { node: &nodes[0], nodes, pools: &[pool], services: &services }, reserved);
+        let plan = plan(&ObservedState { node: &nodes[0], nodes, pools: &[pool], services: &services }, reserved);
         let patched = plan.ops.first().map(|op| match &op.verb {
             crate::plan::Verb::Patch { patch, .. } => patch["spec"]["podCIDR"].as_str().map(str::to_owned),
             _ => None,
@@ -142,7 +142,7 @@ mod tests {
 
     #[test]
     fn a_recreated_node_does_not_keep_its_reserved_cidr() {
-        let (mut reserved, mut again) = (Reserved::new(), node("a", None));
+        let (mut reserved, mut again) = (ReservedCidrs::new(), node("a", None));
         check(&[again.clone()], &mut reserved, Some("10.244.0.0/24"));
         Arc::make_mut(&mut again).metadata.uid = Some("another".into());
         check(&[again, node("heir", Some("10.244.0.0/24"))], &mut reserved, Some("10.244.1.0/24"));
@@ -150,7 +150,7 @@ mod tests {
 
     #[test]
     fn the_first_free_cidr_is_allocated_once() {
-        let mut reserved = Reserved::new();
+        let mut reserved = ReservedCidrs::new();
         let taken = node("b", Some("10.244.0.0/24"));
         check(&[node("a", None), taken.clone()], &mut reserved, Some("10.244.1.0/24"));
         // The first CIDR is reserved, although the cache does not show it yet.
@@ -161,7 +161,7 @@ mod tests {
 
     #[test]
     fn an_exhausted_pool_emits_an_event() {
-        let mut reserved = Reserved::new();
+        let mut reserved = ReservedCidrs::new();
         let full: Vec<Arc<Node>> = std::iter::once(node("new", None))
             .chain((0..3).map(|n| node(&format!("n{n}"), Some(&format!("10.244.{n}.0/24")))))
             .collect();

@@ -14,7 +14,7 @@ use k8s_openapi::api::coordination::v1::Lease;
 use k8s_openapi::api::core::v1::{Node, NodeCondition, Pod, Taint};
 use serde_json::{Value, json};
 
-use crate::eviction_rate::{EvictionPermit, Zone};
+use crate::eviction_rate::{EvictionPermit, ZoneNodeCounts};
 use crate::meta::{Meta, time};
 use crate::metrics::NODE_EVICTIONS;
 use crate::plan::{Op, PatchType, Plan, Target, normal, reference, warning};
@@ -101,7 +101,7 @@ pub fn plan(
 }
 
 /// Returns the Event for a deleted node.
-pub fn removed(name: &str) -> Plan {
+pub fn plan_deleted_node(name: &str) -> Plan {
     let mut node = Node::default();
     node.metadata.name = Some(name.to_owned());
     let message = format!("Node {name} event: Removing Node {name} from Controller");
@@ -146,7 +146,7 @@ pub fn is_ready(node: &Node) -> bool {
 
 /// Returns the index keys under which a node is counted for zone health, or none if it has the `exclude-disruption`
 /// label.
-pub fn health_keys(node: &Node) -> Vec<String> {
+pub fn zone_health_keys(node: &Node) -> Vec<String> {
     let state = if is_ready(node) { "ready" } else { "unready" };
     node.label(EXCLUDE_DISRUPTION)
         .map_or_else(|| vec![state.into(), format!("{state} {}", zone_of(node))], |_| Vec::new())
@@ -154,9 +154,11 @@ pub fn health_keys(node: &Node) -> Vec<String> {
 
 /// Returns a zone's node counts, given the number of nodes under each of the [`zone_health_keys`]. Returns `None` if no
 /// node in the cluster is ready.
-pub fn zone_counts(count: impl Fn(&str) -> usize, zone: &str) -> Option<Zone> {
-    (count("ready") > 0)
-        .then(|| Zone { ready: count(&format!("ready {zone}")), not_ready: count(&format!("unready {zone}")) })
+pub fn zone_counts(count: impl Fn(&str) -> usize, zone: &str) -> Option<ZoneNodeCounts> {
+    (count("ready") > 0).then(|| ZoneNodeCounts {
+        ready: count(&format!("ready {zone}")),
+        not_ready: count(&format!("unready {zone}")),
+    })
 }
 
 /// Whether the node waits for its NoExecute taint. A node that has never reported gets none, and must not use up the
@@ -380,7 +382,7 @@ mod tests {
                 node.metadata.labels = Some([((*label).to_owned(), String::new())].into());
                 Arc::new(node)
             };
-            let all = Vec::from_iter(nodes.iter().flat_map(|node| health_keys(&labelled(node))));
+            let all = Vec::from_iter(nodes.iter().flat_map(|node| zone_health_keys(&labelled(node))));
             zone_counts(|heading| all.iter().filter(|one| *one == heading).count(), "")
                 .map(|zone| (zone.ready, zone.not_ready))
         };

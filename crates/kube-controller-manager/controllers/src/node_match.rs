@@ -20,7 +20,7 @@ pub fn fits_affinity(spec: &PodSpec, node: &Node) -> bool {
     required.is_none_or(|selector| selector.node_selector_terms.iter().any(|term| term_matches(term, node)))
 }
 
-pub fn reaches(volume: &PersistentVolume, node: &Node) -> bool {
+pub fn fits_volume_affinity(volume: &PersistentVolume, node: &Node) -> bool {
     let affinity = volume.spec.as_ref().and_then(|spec| spec.node_affinity.as_ref());
     let required = affinity.and_then(|affinity| affinity.required.as_ref());
     required.is_none_or(|selector| selector.node_selector_terms.iter().any(|term| term_matches(term, node)))

@@ -316,7 +316,7 @@ impl Op {
         self
     }
 
-    pub fn after(mut self, others: impl IntoIterator<Item = Target>) -> Self {
+    pub fn depending_on(mut self, others: impl IntoIterator<Item = Target>) -> Self {
         self.depends_on.extend(others);
         self
     }

@@ -18,7 +18,7 @@ const HASH_BYTES: usize = 12;
 const REQUEST_SECONDS: i64 = 15 * 60;
 
 /// Makes `pem` the only bundle of [`SERVING_SIGNER`]. Other bundles are deleted only after it has been written.
-pub fn publish(pem: &str, bundles: &[Arc<ClusterTrustBundle>]) -> Plan {
+pub fn publish_trust_bundle(pem: &str, bundles: &[Arc<ClusterTrustBundle>]) -> Plan {
     let hash = hex::encode(&digest(&SHA256, pem.as_bytes()).as_ref()[..HASH_BYTES]);
     let name = format!("{}:{hash}", SERVING_SIGNER.replace('/', ":"));
     let of_signer = || bundles.iter().filter(|bundle| bundle.spec.signer_name.as_deref() == Some(SERVING_SIGNER));
@@ -37,7 +37,7 @@ pub fn publish(pem: &str, bundles: &[Arc<ClusterTrustBundle>]) -> Plan {
 }
 
 /// Deletes a request 15 minutes after its creation. The kubelet has its own copy of the certificate.
-pub fn clean(request: &PodCertificateRequest, now: Timestamp) -> Plan {
+pub fn delete_if_old(request: &PodCertificateRequest, now: Timestamp) -> Plan {
     match request.metadata.creation_timestamp.as_ref().filter(|_| !request.deleting()) {
         Some(created) => Plan::when_due(after_seconds(created.0, REQUEST_SECONDS), now, || Op::delete(request)),
         None => Plan::default(),
@@ -60,19 +60,22 @@ mod tests {
             Arc::new(object(json!({"metadata": {"name": name}, "spec": {"signerName": signer, "trustBundle": pem}})))
         };
         let (current, foreign) = (bundle(NAME, SERVING_SIGNER, "abc"), bundle("foreign", "a.io/b", "abc"));
-        let plan = publish("abc", &[bundle("old", SERVING_SIGNER, "x"), Arc::clone(&foreign)]);
+        let plan = publish_trust_bundle("abc", &[bundle("old", SERVING_SIGNER, "x"), Arc::clone(&foreign)]);
         assert_eq!(writes(&plan), [&format!("create clustertrustbundles/{NAME}"), "delete clustertrustbundles/old"]);
         assert_eq!(written::<ClusterTrustBundle>(&plan.ops[0]), *current);
-        let plan = publish("abc", &[bundle(NAME, SERVING_SIGNER, "edited")]);
+        let plan = publish_trust_bundle("abc", &[bundle(NAME, SERVING_SIGNER, "edited")]);
         assert_eq!(writes(&plan), [format!("update clustertrustbundles/{NAME}")]);
         assert_eq!(written::<ClusterTrustBundle>(&plan.ops[0]), *current);
-        assert!(publish("abc", &[current, foreign]).is_empty());
+        assert!(publish_trust_bundle("abc", &[current, foreign]).is_empty());
     }
 
     #[test]
     fn a_request_is_deleted_after_fifteen_minutes() {
         let request = object(json!({"metadata": {"name": "r", "creationTimestamp": at(0)}}));
-        assert_eq!(clean(&request, at(899)), Plan { requeue_after: Some(Duration::from_secs(1)), ..Plan::default() });
-        assert_eq!(writes(&clean(&request, at(900))), ["delete podcertificaterequests/r"]);
+        assert_eq!(
+            delete_if_old(&request, at(899)),
+            Plan { requeue_after: Some(Duration::from_secs(1)), ..Plan::default() }
+        );
+        assert_eq!(writes(&delete_if_old(&request, at(900))), ["delete podcertificaterequests/r"]);
     }
 }

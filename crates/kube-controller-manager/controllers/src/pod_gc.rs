@@ -17,16 +17,16 @@ use crate::pods;
 pub const QUARANTINE: Duration = Duration::from_secs(40);
 const OUT_OF_SERVICE: &str = "node.kubernetes.io/out-of-service";
 
-pub struct Observed<'a> {
+pub struct ObservedState<'a> {
     pub pods: &'a [Arc<Pod>],
     pub node: &'a dyn Fn(&str) -> Option<Arc<Node>>,
-    /// Whether a node has been missing for [`MISSING_NODE_QUARANTINE`].
+    /// Whether a node has been missing for [`QUARANTINE`].
     pub is_quarantine_over: &'a dyn Fn(&str) -> bool,
     /// How many finished pods to keep. If it is not positive, all are kept.
     pub terminated_threshold: i32,
 }
 
-pub fn plan(observed: &Observed, now: jiff::Timestamp) -> Plan {
+pub fn plan(observed: &ObservedState, now: jiff::Timestamp) -> Plan {
     let mut plan = Plan::default();
     plan_terminated(observed, now, &mut plan);
     for pod in observed.pods {
@@ -55,7 +55,7 @@ pub fn plan(observed: &Observed, now: jiff::Timestamp) -> Plan {
     plan.all_independent()
 }
 
-fn plan_terminated(observed: &Observed, now: jiff::Timestamp, plan: &mut Plan) {
+fn plan_terminated(observed: &ObservedState, now: jiff::Timestamp, plan: &mut Plan) {
     let Ok(threshold @ 1..) = usize::try_from(observed.terminated_threshold) else { return };
     let mut finished: Vec<&Arc<Pod>> =
         observed.pods.iter().filter(|pod| pods::is_terminal(pod) && !pod.deleting()).collect();
@@ -124,7 +124,7 @@ mod tests {
                 "spec": {"containers": [], "nodeName": on}, "status": {"phase": phase}})
             };
             let pods = Vec::from_iter((0..count).map(|n| Arc::new(object(pod(n)))));
-            let observed = Observed {
+            let observed = ObservedState {
                 pods: &pods,
                 node: &node,
                 is_quarantine_over: &|name| name == "gone",
@@ -149,7 +149,7 @@ mod tests {
         let pod = |name: &str, reason: &str| json!({"metadata": {"name": name}, "status": {"phase": "Failed", "reason": reason}});
         let pods: [Arc<Pod>; 2] = [pod("a", ""), pod("b", "Evicted")].map(|pod| Arc::new(object(pod)));
         let observed =
-            Observed { pods: &pods, node: &|_| None, is_quarantine_over: &|_| false, terminated_threshold: 1 };
+            ObservedState { pods: &pods, node: &|_| None, is_quarantine_over: &|_| false, terminated_threshold: 1 };
         assert_eq!(crate::testing::writes(&plan(&observed, at(0))), ["delete pods/b"]);
     }
 

@@ -107,7 +107,7 @@ pub(crate) fn await_availability(pods: &[Arc<Pod>], min_ready_seconds: i32, now:
     times.filter(|at| *at > now).for_each(|at| plan.requeue_at(at, now));
 }
 
-pub fn disruption(pod: &Pod, reason: &str, message: &str, now: jiff::Timestamp) -> Op {
+pub fn set_disruption_target(pod: &Pod, reason: &str, message: &str, now: jiff::Timestamp) -> Op {
     let condition = json!({
         "type": "DisruptionTarget", "status": "True", "reason": reason, "message": message,
         "lastTransitionTime": crate::meta::time(now), "observedGeneration": pod.metadata.generation,
@@ -117,7 +117,7 @@ pub fn disruption(pod: &Pod, reason: &str, message: &str, now: jiff::Timestamp) 
 }
 
 /// Returns the highest restart count of the regular containers, and of the sidecars.
-pub fn restarts(pod: &Pod) -> (i32, i32) {
+pub fn max_restart_counts(pod: &Pod) -> (i32, i32) {
     let Some(status) = &pod.status else { return (0, 0) };
     let is_sidecar = |name: &str| {
         let mut all = pod.spec.iter().flat_map(|spec| spec.init_containers.iter().flatten());
@@ -176,7 +176,7 @@ pub(crate) fn deletion_order(a: (&Pod, usize), b: (&Pod, usize), now: jiff::Time
         .then_with(|| deletion_cost(a).cmp(&deletion_cost(b)))
         .then_with(|| rank_b.cmp(&rank_a))
         .then_with(|| age_bucket(ready_since(a), now).cmp(&age_bucket(ready_since(b), now)))
-        .then_with(|| restarts(b).cmp(&restarts(a)))
+        .then_with(|| max_restart_counts(b).cmp(&max_restart_counts(a)))
         .then_with(|| age_bucket(Some(a.created()), now).cmp(&age_bucket(Some(b.created()), now)))
         .then_with(|| a.uid().cmp(b.uid()))
 }

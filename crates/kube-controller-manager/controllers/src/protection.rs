@@ -15,19 +15,19 @@ use crate::pods;
 
 /// How long the finalizer stays after the deletion. A pod created at the same moment may not be cached yet, and
 /// `deletionTimestamp` has whole seconds.
-const GRACE: SignedDuration = SignedDuration::from_secs(2);
+const FINALIZER_REMOVAL_DELAY: SignedDuration = SignedDuration::from_secs(2);
 
-pub fn claim(claim: &PersistentVolumeClaim, pods: &[Arc<Pod>], now: Timestamp) -> Plan {
+pub fn plan_pvc(claim: &PersistentVolumeClaim, pods: &[Arc<Pod>], now: Timestamp) -> Plan {
     let used = || pods.iter().any(|pod| uses_pvc(pod, claim));
     sync_finalizer(claim, "kubernetes.io/pvc-protection", used, now)
 }
 
-pub fn volume(volume: &PersistentVolume, now: Timestamp) -> Plan {
+pub fn plan_pv(volume: &PersistentVolume, now: Timestamp) -> Plan {
     let phase = volume.status.as_ref().and_then(|status| status.phase.as_deref());
     sync_finalizer(volume, "kubernetes.io/pv-protection", || phase == Some("Bound"), now)
 }
 
-pub fn attributes_class(
+pub fn plan_attributes_class(
     class: &VolumeAttributesClass,
     volumes: &[Arc<PersistentVolume>],
     claims: &[Arc<PersistentVolumeClaim>],
@@ -42,7 +42,7 @@ pub fn attributes_class(
 }
 
 /// Pods that have succeeded or failed no longer use their PodGroup.
-pub fn pod_group(group: &PodGroup, pods: &[Arc<Pod>], now: Timestamp) -> Plan {
+pub fn plan_pod_group(group: &PodGroup, pods: &[Arc<Pod>], now: Timestamp) -> Plan {
     let used = || pods.iter().any(|pod| group_of(pod) == Some(group.name()) && !pods::is_terminal(pod));
     sync_finalizer(group, "scheduling.k8s.io/podgroup-protection", used, now)
 }
@@ -67,13 +67,13 @@ fn sync_finalizer<K: Object + Clone + Serialize>(
         }
         Some(deleted) if has_finalizer && !used() => {
             finalizers.retain(|name| name != finalizer);
-            Plan::when_due(after_seconds(deleted.0, GRACE.as_secs()), now, || Op::update(&changed))
+            Plan::when_due(after_seconds(deleted.0, FINALIZER_REMOVAL_DELAY.as_secs()), now, || Op::update(&changed))
         }
         _ => Plan::default(),
     }
 }
 
-pub fn claims(pod: &Pod) -> impl Iterator<Item = String> {
+pub fn pvc_names(pod: &Pod) -> impl Iterator<Item = String> {
     pods::volumes(pod).filter_map(|volume| claim_of(pod, volume))
 }
 
@@ -131,10 +131,10 @@ mod tests {
     #[test]
     fn a_pvc_is_protected_until_its_pod_is_gone() {
         let new: PersistentVolumeClaim = object(json!({"metadata": {"name": "x"}}));
-        check(&claim(&new, &[], at(0)), &["update persistentvolumeclaims/x"]);
+        check(&plan_pvc(&new, &[], at(0)), &["update persistentvolumeclaims/x"]);
         let claim = |pods: &[Arc<Pod>], now: i64| {
             let old = object(json!({"metadata": going("kubernetes.io/pvc-protection")}));
-            super::claim(&old, pods, at(now))
+            super::plan_pvc(&old, pods, at(now))
         };
         let volume = json!({"name": "v", "persistentVolumeClaim": {"claimName": "x"}});
         check(&claim(&[pod("node", volume.clone(), json!({}))], 9), &[]);
@@ -152,7 +152,7 @@ mod tests {
         let own: PersistentVolumeClaim = object(json!({"metadata": {"name": "p-v", "ownerReferences": [owner]}}));
         let check = |metadata: Value, expected: bool| {
             let pod = pod("node", volume.clone(), metadata);
-            assert_eq!((uses_pvc(&pod, &own), claims(&pod).collect::<Vec<_>>()), (expected, vec!["p-v".to_owned()]));
+            assert_eq!((uses_pvc(&pod, &own), pvc_names(&pod).collect::<Vec<_>>()), (expected, vec!["p-v".to_owned()]));
         };
         check(json!({"uid": "u"}), true);
         check(json!({"uid": "namesake"}), false);
@@ -165,7 +165,7 @@ mod tests {
     fn a_bound_pv_is_protected() {
         let volume = |phase: &str| {
             let metadata = going("kubernetes.io/pv-protection");
-            super::volume(&object(json!({"metadata": metadata, "status": {"phase": phase}})), at(9))
+            super::plan_pv(&object(json!({"metadata": metadata, "status": {"phase": phase}})), at(9))
         };
         check(&volume("Bound"), &[]);
         check(&volume("Released"), &["update persistentvolumes/x"]);
@@ -177,7 +177,7 @@ mod tests {
             object(json!({"metadata": going("kubernetes.io/vac-protection"), "driverName": "d"}));
         let freed = ["update volumeattributesclasses/x"];
         let by_claim = |claim: Value, expected: &[&str]| {
-            check(&attributes_class(&class, &[], &[Arc::new(object(claim))], at(9)), expected);
+            check(&plan_attributes_class(&class, &[], &[Arc::new(object(claim))], at(9)), expected);
         };
         by_claim(json!({"spec": {"volumeAttributesClassName": "x"}}), &[]);
         by_claim(json!({"status": {"currentVolumeAttributesClassName": "x"}}), &[]);
@@ -185,6 +185,6 @@ mod tests {
         by_claim(json!({"status": {"modifyVolumeStatus": modify}}), &[]);
         by_claim(json!({"spec": {"volumeAttributesClassName": "y"}}), &freed);
         let volume = Arc::new(object(json!({"spec": {"volumeAttributesClassName": "x"}})));
-        check(&attributes_class(&class, &[volume], &[], at(9)), &[]);
+        check(&plan_attributes_class(&class, &[volume], &[], at(9)), &[]);
     }
 }

@@ -15,9 +15,9 @@ use crate::pods;
 /// The start of a rejected pod's status message, which is the same with our kubelet and upstream's.
 const MESSAGE_PREFIX: &str = "Pod was rejected";
 /// The delay doubles from 1 s to 64 s.
-const MAX_DOUBLINGS: usize = 6;
+const MAX_BACKOFF_DOUBLINGS: usize = 6;
 /// Older rejections do not lengthen the delay.
-const WINDOW_SECONDS: i64 = 600;
+const REJECTION_WINDOW_SECONDS: i64 = 600;
 /// The fixed delay for StatefulSets, which delete each rejected pod and so have no rejections to count.
 const STATEFUL_SET_DELAY_SECONDS: i64 = 5;
 
@@ -32,11 +32,11 @@ fn is_rejected(pod: &Pod) -> bool {
 pub(crate) fn creation_delayed_until(owner: &str, all: &[Arc<Pod>], now: Timestamp) -> Option<Timestamp> {
     let owned = || all.iter().filter(|pod| pod.controlled_by(owner));
     let running = owned().filter(|pod| pods::phase(pod) == "Running").map(|pod| pod.created());
-    let since = running.fold(after_seconds(now, -WINDOW_SECONDS), Timestamp::max);
+    let since = running.fold(after_seconds(now, -REJECTION_WINDOW_SECONDS), Timestamp::max);
     let rejected = owned().filter(|pod| is_rejected(pod)).map(|pod| pod.created());
     let attempts: BTreeSet<Timestamp> = rejected.filter(|created| *created >= since).collect();
     let last = *attempts.last()?;
-    Some(after_seconds(last, 1 << (attempts.len() - 1).min(MAX_DOUBLINGS))).filter(|until| *until > now)
+    Some(after_seconds(last, 1 << (attempts.len() - 1).min(MAX_BACKOFF_DOUBLINGS))).filter(|until| *until > now)
 }
 
 /// Returns the time before which a StatefulSet must not replace `pod`, if that is in the future.

@@ -9,12 +9,12 @@ use crate::controller_ref::claim;
 use crate::meta::{Meta, nonzero, time};
 use crate::plan::{Failure, Op, Plan};
 use crate::pods::await_availability;
-use crate::replicas::{Counts, ReplicaSpec, claimable};
+use crate::replicas::{Counts, ReplicaSpec, claimable_pods};
 use crate::selector;
 
 const REPLICA_FAILURE: &str = "ReplicaFailure";
 
-pub struct Observed<'a> {
+pub struct ObservedState<'a> {
     pub set: &'a ReplicaSet,
     /// The pods that the ReplicaSet owns, and the orphans in its namespace.
     pub pods: &'a [Arc<Pod>],
@@ -23,7 +23,7 @@ pub struct Observed<'a> {
     pub failure: Option<&'a Failure>,
 }
 
-pub fn plan(observed: &Observed, now: jiff::Timestamp) -> Plan {
+pub fn plan(observed: &ObservedState, now: jiff::Timestamp) -> Plan {
     let mut plan = Plan::default();
     let (set, spec) = (observed.set, &observed.set.spec);
     let empty = Default::default();
@@ -33,7 +33,7 @@ pub fn plan(observed: &Observed, now: jiff::Timestamp) -> Plan {
         min_ready_seconds: spec.min_ready_seconds.unwrap_or_default(),
         template: spec.template.as_ref().unwrap_or(&empty),
     };
-    let claimed = claim(set, &claimable(observed.pods), |labels| selector::matches(&spec.selector, labels));
+    let claimed = claim(set, &claimable_pods(observed.pods), |labels| selector::matches(&spec.selector, labels));
     plan.ops.extend(claimed.ops);
     let counts = replicas.count(&claimed.owned, now);
     let status = status(set, &counts, observed.failure, now);
@@ -45,7 +45,7 @@ pub fn plan(observed: &Observed, now: jiff::Timestamp) -> Plan {
         );
     }
     if !set.deleting() {
-        if !replicas.backs_off(observed.pods, &claimed.owned, now, &mut plan) {
+        if !replicas.requeue_if_backing_off(observed.pods, &claimed.owned, now, &mut plan) {
             replicas.scale(&claimed.owned, observed.related, now, &mut plan);
         }
         await_availability(&claimed.owned, replicas.min_ready_seconds, now, &mut plan);
@@ -116,7 +116,7 @@ mod tests {
     }
 
     fn run(set: &ReplicaSet, pods: &[Arc<Pod>], failure: Option<&Failure>) -> Plan {
-        plan(&Observed { set, pods, related: pods, failure }, at(1000))
+        plan(&ObservedState { set, pods, related: pods, failure }, at(1000))
     }
 
     fn check(replicas: i32, pods: &[Arc<Pod>], expected: &[&str]) {
@@ -216,10 +216,13 @@ mod tests {
     fn replica_sets_and_replication_controllers_back_off() {
         let (set, controller) = (&workload(json!({"matchLabels": {"a": "b"}})), &workload(json!({"a": "b"})));
         let expected = [0, 1, 3, 7, 15, 31, 63, 127, 191];
-        let of_set = creations(|pods, now| plan(&Observed { set, pods, related: pods, failure: None }, now));
+        let of_set = creations(|pods, now| plan(&ObservedState { set, pods, related: pods, failure: None }, now));
         assert_eq!(of_set, expected);
         let of_controller = creations(|pods, now| {
-            replication_controller::plan(&replication_controller::Observed { controller, pods, failure: None }, now)
+            replication_controller::plan(
+                &replication_controller::ObservedState { controller, pods, failure: None },
+                now,
+            )
         });
         assert_eq!(of_controller, expected);
     }

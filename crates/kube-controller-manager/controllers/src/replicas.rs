@@ -74,7 +74,7 @@ impl<O: Object + Serialize> ReplicaSpec<'_, O> {
 
     /// Whether missing pods must wait because kubelets rejected the last ones. If so, requeues the set. `all` includes
     /// the pods that have ended.
-    pub(crate) fn backs_off(
+    pub(crate) fn requeue_if_backing_off(
         &self,
         all: &[Arc<Pod>],
         owned: &[Arc<Pod>],
@@ -90,7 +90,7 @@ impl<O: Object + Serialize> ReplicaSpec<'_, O> {
 }
 
 /// Omits finished pods, which are neither adopted nor released. Adopting one would delete it with the set.
-pub(crate) fn claimable(all: &[Arc<Pod>]) -> Vec<Arc<Pod>> {
+pub(crate) fn claimable_pods(all: &[Arc<Pod>]) -> Vec<Arc<Pod>> {
     all.iter().filter(|pod| !pods::is_terminal(pod)).cloned().collect()
 }
 

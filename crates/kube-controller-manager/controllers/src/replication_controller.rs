@@ -10,19 +10,19 @@ use crate::controller_ref::claim;
 use crate::meta::{Meta, nonzero, time};
 use crate::plan::{Failure, Op, Plan};
 use crate::pods::await_availability;
-use crate::replicas::{Counts, ReplicaSpec, claimable};
+use crate::replicas::{Counts, ReplicaSpec, claimable_pods};
 use crate::selector;
 
 const REPLICA_FAILURE: &str = "ReplicaFailure";
 
-pub struct Observed<'a> {
+pub struct ObservedState<'a> {
     pub controller: &'a ReplicationController,
     /// The pods that the ReplicationController owns, and the orphans in its namespace.
     pub pods: &'a [Arc<Pod>],
     pub failure: Option<&'a Failure>,
 }
 
-pub fn plan(observed: &Observed, now: jiff::Timestamp) -> Plan {
+pub fn plan(observed: &ObservedState, now: jiff::Timestamp) -> Plan {
     let mut plan = Plan::default();
     let (controller, Some(spec)) = (observed.controller, &observed.controller.spec) else { return plan };
     let (empty, none) = (Default::default(), Default::default());
@@ -34,7 +34,7 @@ pub fn plan(observed: &Observed, now: jiff::Timestamp) -> Plan {
     };
     let wanted = spec.selector.as_ref().unwrap_or(&none);
     let matches = |labels: Option<&selector::Labels>| !wanted.is_empty() && selector::contains(labels, wanted);
-    let claimed = claim(controller, &claimable(observed.pods), matches);
+    let claimed = claim(controller, &claimable_pods(observed.pods), matches);
     plan.ops.extend(claimed.ops);
     let status = status(controller, &set.count(&claimed.owned, now), observed.failure, now);
     if controller.status.as_ref() != Some(&status) {
@@ -45,7 +45,7 @@ pub fn plan(observed: &Observed, now: jiff::Timestamp) -> Plan {
         );
     }
     if !controller.deleting() {
-        if !set.backs_off(observed.pods, &claimed.owned, now, &mut plan) {
+        if !set.requeue_if_backing_off(observed.pods, &claimed.owned, now, &mut plan) {
             set.scale(&claimed.owned, &claimed.owned, now, &mut plan);
         }
         await_availability(&claimed.owned, set.min_ready_seconds, now, &mut plan);
@@ -96,7 +96,10 @@ mod tests {
             let template = json!({"metadata": {"labels": {"app": "a"}}});
             let controller = object(json!({"metadata": {"name": "r", "namespace": "ns", "uid": "u"},
                 "spec": {"replicas": replicas, "selector": {"app": "a"}, "template": template}}));
-            plan(&Observed { controller: &controller, pods: &[pod("p", "u", labels, "Running", true)], failure }, at(0))
+            plan(
+                &ObservedState { controller: &controller, pods: &[pod("p", "u", labels, "Running", true)], failure },
+                at(0),
+            )
         };
         let check = |replicas, app: &str, expected: &[&str]| {
             assert_eq!(writes(&run(replicas, json!({"app": app}), None)), expected)

@@ -17,7 +17,7 @@ use crate::pods;
 
 const FAILED_CREATION_REASON: &str = "FailedResourceClaimCreation";
 /// The maximum length of a generated name's prefix.
-const MAX_PREFIX: usize = 57;
+const MAX_NAME_PREFIX_LENGTH: usize = 57;
 
 /// The objects in a pod's namespace that its sync needs.
 pub struct PodContext<'a> {
@@ -41,7 +41,7 @@ pub fn is_done(pod: &Pod) -> bool {
 
 /// Creates a pod's ResourceClaims. Each is recorded in the pod's status once it is in the cache, so none is created
 /// twice.
-pub fn pod(pod: &Pod, observed: &PodContext) -> Plan {
+pub fn plan_pod(pod: &Pod, observed: &PodContext) -> Plan {
     let (mut plan, mut created) = (Plan::default(), Vec::new());
     for (entry, named) in devices::entries(pod).filter(|_| !pod.deleting() && !is_done(pod)) {
         let found = observed.owned.iter().filter(|claim| claim.annotation(POD_CLAIM_NAME) == Some(&entry.name));
@@ -123,13 +123,13 @@ fn create_from_template(pod: &Pod, entry: &str, template: &ResourceClaimTemplate
 
 /// Builds the `generateName`. Long names are truncated proportionally, so that part of each remains.
 fn generate_name_prefix(pod: &str, entry: &str) -> String {
-    let whole = (pod.len() + entry.len() + 2).max(MAX_PREFIX);
-    let cut = |name: &str| name[..name.len() * MAX_PREFIX / whole].trim_end_matches('.').to_owned();
+    let whole = (pod.len() + entry.len() + 2).max(MAX_NAME_PREFIX_LENGTH);
+    let cut = |name: &str| name[..name.len() * MAX_NAME_PREFIX_LENGTH / whole].trim_end_matches('.').to_owned();
     format!("{}-{}-", cut(pod), cut(entry))
 }
 
 /// Plans at most one write. Its watch event triggers the next sync.
-pub fn claim(claim: &ResourceClaim, observed: &ClaimContext) -> Plan {
+pub fn plan_claim(claim: &ResourceClaim, observed: &ClaimContext) -> Plan {
     prune_consumers(claim, observed).or_else(|| clean_up_unused(claim, observed)).map(Plan::from).unwrap_or_default()
 }
 

@@ -11,8 +11,8 @@ use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{PersistentVolumeClaim, Pod, ResourceQuota, ResourceQuotaStatus, Service};
 use k8s_openapi::api::resource::v1::{DeviceClass, ResourceClaim};
 use registry::amounts::Amounts;
-pub use registry::quota::{DEVICE_CLAIMS, Subject, concerns};
-use registry::quota::{Tracked, as_extended, tracked};
+pub use registry::quota::{DEVICE_CLAIMS, QuotaObject, limits_resource};
+use registry::quota::{TrackedKind, as_extended, tracked};
 
 use crate::meta::Meta as _;
 use crate::plan::{Op, Plan};
@@ -56,8 +56,8 @@ fn used(quota: &ResourceQuota, hard: &Amounts, recorded: &Amounts, observed: &Ob
     let mut used = Amounts::default();
     for name in hard.names() {
         match tracked(name) {
-            Some(Tracked::Objects(resource)) => {
-                let covered = Subject::Object(Cow::Borrowed(resource)).is_covered_by(quota);
+            Some(TrackedKind::Objects(resource)) => {
+                let covered = QuotaObject::Object(Cow::Borrowed(resource)).is_covered_by(quota);
                 let count = if covered { (observed.count)(resource) } else { Some(0) };
                 count.into_iter().for_each(|count| used.set_count(name, count));
             }
@@ -68,28 +68,28 @@ fn used(quota: &ResourceQuota, hard: &Amounts, recorded: &Amounts, observed: &Ob
             used.set(name, before);
         }
     }
-    let limits = |whose: Tracked<'_>| hard.names().any(|name| whose.is_limited_by(name));
-    let mut add = |subject: Subject<'_>| {
+    let limits = |whose: TrackedKind<'_>| hard.names().any(|name| whose.is_limited_by(name));
+    let mut add = |subject: QuotaObject<'_>| {
         if subject.is_covered_by(quota) {
             let usage = subject.usage(now).filter(|name, _| hard.get(name).is_some());
             used.add(&usage);
         }
     };
-    if limits(Tracked::Pods) {
-        observed.pods.iter().for_each(|pod| add(Subject::Pod(Cow::Borrowed(pod))));
+    if limits(TrackedKind::Pods) {
+        observed.pods.iter().for_each(|pod| add(QuotaObject::Pod(Cow::Borrowed(pod))));
     }
-    if limits(Tracked::Services) {
-        observed.services.iter().for_each(|service| add(Subject::Service(Cow::Borrowed(service))));
+    if limits(TrackedKind::Services) {
+        observed.services.iter().for_each(|service| add(QuotaObject::Service(Cow::Borrowed(service))));
     }
-    if limits(Tracked::Claims) {
-        observed.claims.iter().for_each(|claim| add(Subject::Claim(Cow::Borrowed(claim))));
+    if limits(TrackedKind::Claims) {
+        observed.claims.iter().for_each(|claim| add(QuotaObject::Claim(Cow::Borrowed(claim))));
     }
-    if limits(Tracked::DeviceClaims) {
+    if limits(TrackedKind::DeviceClaims) {
         let classes = Vec::from_iter(observed.device_classes.iter().map(Arc::as_ref));
         let pods: HashMap<&str, &Pod> = observed.pods.iter().map(|pod| (pod.name(), &**pod)).collect();
         for claim in observed.device_claims {
             let pod = claim.controller().and_then(|owner| pods.get(&*owner.name).copied());
-            add(Subject::DeviceClaim(Cow::Borrowed(claim), as_extended(claim, &classes, pod, now)));
+            add(QuotaObject::DeviceClaim(Cow::Borrowed(claim), as_extended(claim, &classes, pod, now)));
         }
     }
     for name in hard.names().filter(|_| !observed.may_have_shrunk) {

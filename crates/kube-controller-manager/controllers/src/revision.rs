@@ -19,7 +19,7 @@ use crate::{hash, template};
 pub const HASH_LABEL: &str = "controller-revision-hash";
 
 /// The revision for a template, and the write that creates or renumbers it, if needed.
-pub struct Ensured {
+pub struct EnsuredRevision {
     pub revision: ControllerRevision,
     pub op: Option<Op>,
 }
@@ -49,7 +49,7 @@ pub fn ensure<O: Object>(
     history: &[Arc<ControllerRevision>],
     collision_count: Option<i32>,
     name_taken: &dyn Fn(&str) -> bool,
-) -> Option<Ensured> {
+) -> Option<EnsuredRevision> {
     let data = template_data(template);
     let newest = history.iter().filter_map(|revision| revision.revision).max().unwrap_or_default();
     let wanted = template::canonical(data.clone());
@@ -70,14 +70,14 @@ pub fn ensure<O: Object>(
             revision.revision = Some(newest.saturating_add(1));
             Op::update(&revision)
         });
-        return Some(Ensured { revision, op });
+        return Some(EnsuredRevision { revision, op });
     }
     let revision = new_revision(owner, template, data, newest.saturating_add(1), collision_count);
     if name_taken(revision.name()) {
         return None;
     }
     let op = Some(Op::create(&revision));
-    Some(Ensured { revision, op })
+    Some(EnsuredRevision { revision, op })
 }
 
 fn has_same_data(stored: &Value, data: &Value, canonical: &Value) -> bool {
@@ -110,7 +110,7 @@ fn new_revision<O: Object>(
 }
 
 /// Deletes the oldest revisions beyond the limit, except the `live` ones. A negative limit keeps all.
-pub fn clean_up(
+pub fn prune_history(
     history: &[Arc<ControllerRevision>],
     live: &dyn Fn(&ControllerRevision) -> bool,
     limit: i32,

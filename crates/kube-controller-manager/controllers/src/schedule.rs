@@ -11,7 +11,7 @@ use jiff::{Timestamp, ToSpan, Zoned};
 use registry::validation::cron;
 
 /// How far ahead to search. A schedule without a match in this time, such as 30 February, never fires.
-const HORIZON_YEARS: i16 = 5;
+const MAX_SEARCH_YEARS: i16 = 5;
 const MONTHS: [&str; 12] = ["jan", "feb", "mar", "apr", "may", "jun", "jul", "aug", "sep", "oct", "nov", "dec"];
 const DAYS: [&str; 7] = ["sun", "mon", "tue", "wed", "thu", "fri", "sat"];
 
@@ -34,12 +34,12 @@ pub enum ScheduleError {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Schedule {
     Every(Duration),
-    Fields(Fields),
+    Fields(CronFields),
 }
 
 /// One bit per allowed value.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Fields {
+pub struct CronFields {
     minutes: u64,
     hours: u64,
     days: u64,
@@ -63,7 +63,7 @@ impl Schedule {
         if let Some(descriptor) = text.strip_prefix('@') {
             return Self::parse_descriptor(descriptor);
         }
-        Fields::parse(text).map(Self::Fields)
+        CronFields::parse(text).map(Self::Fields)
     }
 
     fn parse_descriptor(descriptor: &str) -> Result<Self, ScheduleError> {
@@ -77,16 +77,16 @@ impl Schedule {
                 let Some(every) = descriptor.strip_prefix("every ") else {
                     return Err(ScheduleError::Descriptor(format!("@{descriptor}")));
                 };
-                let period = cron::period(every).map(Duration::from_secs);
+                let period = cron::every_interval_seconds(every).map(Duration::from_secs);
                 return period.map(Self::Every).ok_or_else(|| ScheduleError::Every(every.into()));
             }
         };
-        Fields::parse(fields).map(Self::Fields)
+        CronFields::parse(fields).map(Self::Fields)
     }
 
     /// Returns the time from which to search for runs after `to`. For `@every`, that keeps the phase that began at
     /// `from`.
-    pub fn skip(&self, from: Timestamp, to: Timestamp) -> Timestamp {
+    pub fn search_start(&self, from: Timestamp, to: Timestamp) -> Timestamp {
         let Self::Every(period) = self else { return to };
         let period = i64::try_from(period.as_secs()).unwrap_or(i64::MAX).max(1);
         let begun = (to.as_second() - from.as_second()).max(0) % period;
@@ -105,7 +105,7 @@ impl Schedule {
     }
 }
 
-impl Fields {
+impl CronFields {
     fn parse(text: &str) -> Result<Self, ScheduleError> {
         let fields: Vec<&str> = text.split_whitespace().collect();
         let [minutes, hours, days, months, weekdays] = fields[..] else {
@@ -134,7 +134,7 @@ impl Fields {
         }
         let minute = Timestamp::from_second(after.as_second().div_euclid(60) * 60 + 60).ok()?;
         let mut at: Zoned = minute.to_zoned(zone.clone());
-        let last_year = at.year() + HORIZON_YEARS;
+        let last_year = at.year() + MAX_SEARCH_YEARS;
         while at.year() <= last_year {
             let next = if !has_bit(self.months, at.month()) {
                 start_of(at.date().first_of_month().checked_add(1.month()).ok()?, zone)?

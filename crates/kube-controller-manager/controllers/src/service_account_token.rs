@@ -64,7 +64,7 @@ pub fn plan(secret: &Secret, account: Option<&ServiceAccount>, issuer: &dyn Issu
     let uid = secret.annotation(ACCOUNT_UID).unwrap_or_default();
     match account.filter(|account| uid.is_empty() || account.uid() == uid) {
         None => plan.push(Op::delete(secret).guarded(account_absent_guard(secret, uid))),
-        Some(account) => plan.ops.extend(fill(secret, account, issuer).map(|filled| Op::update(&filled))),
+        Some(account) => plan.ops.extend(populate_secret(secret, account, issuer).map(|filled| Op::update(&filled))),
     }
     plan
 }
@@ -76,7 +76,7 @@ fn account_absent_guard(secret: &Secret, uid: &str) -> Guard {
 }
 
 /// Returns the Secret with its missing data added, or `None` if there is nothing to write.
-fn fill(secret: &Secret, account: &ServiceAccount, issuer: &dyn Issuer) -> Option<Secret> {
+fn populate_secret(secret: &Secret, account: &ServiceAccount, issuer: &dyn Issuer) -> Option<Secret> {
     let mut filled = secret.clone();
     let data = filled.data.get_or_insert_default();
     let is_empty = |data: &std::collections::BTreeMap<String, ByteString>, key: &str| {

@@ -14,16 +14,16 @@ use crate::plan::{Op, Plan};
 const FINALIZER: &str = "networking.k8s.io/service-cidr-finalizer";
 const READY: &str = "Ready";
 /// How long the API servers' IP allocators get to notice the deletion.
-const GRACE: SignedDuration = SignedDuration::from_secs(10);
+const DELETION_GRACE_PERIOD: SignedDuration = SignedDuration::from_secs(10);
 const IN_USE: &str =
     "There are still IPAddresses referencing the ServiceCIDR, please remove them or create a new ServiceCIDR";
 
-pub struct Observed<'a> {
+pub struct ObservedState<'a> {
     pub ranges: &'a [Arc<ServiceCIDR>],
     pub addresses: &'a [Arc<IPAddress>],
 }
 
-pub fn plan(range: &ServiceCIDR, observed: &Observed, now: Timestamp) -> Plan {
+pub fn plan(range: &ServiceCIDR, observed: &ObservedState, now: Timestamp) -> Plan {
     let mut plan = Plan::default();
     let has_finalizer = range.has_finalizer(FINALIZER);
     let Some(deleted) = range.meta().deletion_timestamp.as_ref() else {
@@ -46,7 +46,7 @@ pub fn plan(range: &ServiceCIDR, observed: &Observed, now: Timestamp) -> Plan {
     }
     let mut released = range.clone();
     released.metadata.finalizers.get_or_insert_default().retain(|name| name != FINALIZER);
-    Plan::when_due(after_seconds(deleted.0, GRACE.as_secs()), now, || Op::update(&released))
+    Plan::when_due(after_seconds(deleted.0, DELETION_GRACE_PERIOD.as_secs()), now, || Op::update(&released))
 }
 
 fn parse_cidrs(range: &ServiceCIDR) -> Vec<IpNet> {
@@ -117,7 +117,7 @@ mod tests {
             Arc::new(object::<IPAddress>(json!({"metadata": {"name": name}, "spec": {"parentRef": parent}})))
         };
         let addresses: Vec<_> = addresses.iter().map(address).collect();
-        let plan = plan(of, &Observed { ranges, addresses: &addresses }, at(now));
+        let plan = plan(of, &ObservedState { ranges, addresses: &addresses }, at(now));
         assert_eq!(plan.ops.iter().map(line).collect::<Vec<_>>(), expected);
         plan
     }

@@ -14,7 +14,7 @@ use crate::selector::{self, Labels};
 pub(crate) const HEADLESS_LABEL: &str = "service.kubernetes.io/headless";
 /// The time of the change that caused the last write. kube-proxy measures its programming latency from it:
 /// https://kubernetes.io/docs/reference/labels-annotations-taints/#endpoints-kubernetes-io-last-change-trigger-time
-pub(crate) const LAST_CHANGE: &str = "endpoints.kubernetes.io/last-change-trigger-time";
+pub(crate) const TRIGGER_TIME_ANNOTATION: &str = "endpoints.kubernetes.io/last-change-trigger-time";
 
 /// A Service port, resolved to the target port of one pod.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -86,8 +86,8 @@ pub(crate) fn trigger_time<'a>(
 /// Sets the annotation. `None` removes it, so that an earlier change is not measured again.
 pub(crate) fn set_trigger_time(metadata: &mut ObjectMeta, time: Option<Timestamp>) {
     let mut annotations = metadata.annotations.take().unwrap_or_default();
-    annotations.remove(LAST_CHANGE);
-    annotations.extend(time.map(|time| (LAST_CHANGE.to_owned(), time.to_string())));
+    annotations.remove(TRIGGER_TIME_ANNOTATION);
+    annotations.extend(time.map(|time| (TRIGGER_TIME_ANNOTATION.to_owned(), time.to_string())));
     metadata.annotations = (!annotations.is_empty()).then_some(annotations);
 }
 

@@ -13,16 +13,16 @@ use crate::plan::{Op, Plan, normal, reference};
 use crate::pods;
 
 /// The start and end of each pod's toleration period, by UID. The caller keeps it between syncs.
-pub type Waiting = HashMap<String, (Timestamp, Timestamp)>;
+pub type TolerationPeriods = HashMap<String, (Timestamp, Timestamp)>;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Tolerance {
+enum TolerationLimit {
     Forever,
     Expired,
     ForSeconds(i64),
 }
 
-pub fn plan(node: &Node, pods: &[Arc<Pod>], waiting: &mut Waiting, now: Timestamp) -> Plan {
+pub fn plan(node: &Node, pods: &[Arc<Pod>], waiting: &mut TolerationPeriods, now: Timestamp) -> Plan {
     let mut plan = Plan::default();
     let taints: Vec<&Taint> = node
         .spec
@@ -33,14 +33,14 @@ pub fn plan(node: &Node, pods: &[Arc<Pod>], waiting: &mut Waiting, now: Timestam
     let tainted = taints.iter().map(|taint| taint.time_added.as_ref().map_or(now, |time| time.0)).max();
     for pod in pods.iter().filter(|pod| !pod.deleting()) {
         match tolerance_of(pod, &taints) {
-            Tolerance::Forever => {
+            TolerationLimit::Forever => {
                 if waiting.remove(pod.uid()).is_some() {
                     let message = format!("Cancelling deletion of Pod {}/{}", pod.namespace(), pod.name());
                     plan.events.push(normal(&reference(pod.as_ref()), "TaintManagerEviction", message));
                 }
             }
-            Tolerance::Expired => evict(pod, tainted.map_or(now, |at| at.max(pod.created())), now, &mut plan),
-            Tolerance::ForSeconds(seconds) => {
+            TolerationLimit::Expired => evict(pod, tainted.map_or(now, |at| at.max(pod.created())), now, &mut plan),
+            TolerationLimit::ForSeconds(seconds) => {
                 let at = eviction_time(waiting, pod, seconds, now);
                 if at <= now { evict(pod, at, now, &mut plan) } else { plan.requeue_at(at, now) }
             }
@@ -51,25 +51,25 @@ pub fn plan(node: &Node, pods: &[Arc<Pod>], waiting: &mut Waiting, now: Timestam
 
 /// Returns when a pod is evicted. A later taint with a shorter toleration gets its full period from now, but does not
 /// extend the existing deadline.
-fn eviction_time(waiting: &mut Waiting, pod: &Pod, seconds: i64, now: Timestamp) -> Timestamp {
+fn eviction_time(waiting: &mut TolerationPeriods, pod: &Pod, seconds: i64, now: Timestamp) -> Timestamp {
     let (began, ends) = waiting.entry(pod.uid().to_owned()).or_insert((now, now));
     *ends = after_seconds(*began, seconds).max(after_seconds(now, seconds).min(*ends));
     *ends
 }
 
-fn tolerance_of(pod: &Pod, taints: &[&Taint]) -> Tolerance {
+fn tolerance_of(pod: &Pod, taints: &[&Taint]) -> TolerationLimit {
     if taints.is_empty() {
-        return Tolerance::Forever;
+        return TolerationLimit::Forever;
     }
     let tolerations = pod.spec.as_ref().and_then(|spec| spec.tolerations.as_deref()).unwrap_or_default();
     if taints.iter().any(|taint| !tolerations.iter().any(|toleration| tolerates(toleration, taint))) {
-        return Tolerance::Expired;
+        return TolerationLimit::Expired;
     }
     let used = taints.iter().filter_map(|taint| tolerations.iter().find(|toleration| tolerates(toleration, taint)));
     match used.filter_map(|toleration| toleration.toleration_seconds).min() {
-        None => Tolerance::Forever,
-        Some(seconds) if seconds <= 0 => Tolerance::Expired,
-        Some(seconds) => Tolerance::ForSeconds(seconds),
+        None => TolerationLimit::Forever,
+        Some(seconds) if seconds <= 0 => TolerationLimit::Expired,
+        Some(seconds) => TolerationLimit::ForSeconds(seconds),
     }
 }
 
@@ -78,7 +78,7 @@ fn evict(pod: &Pod, due: Timestamp, now: Timestamp, plan: &mut Plan) {
     plan.events.push(normal(&reference(pod), "TaintManagerEviction", message));
     if !pods::is_terminal(pod) {
         let message = "Taint manager: deleting due to NoExecute taint";
-        plan.push(pods::disruption(pod, "DeletionByTaintManager", message, now));
+        plan.push(pods::set_disruption_target(pod, "DeletionByTaintManager", message, now));
     }
     plan.push(Op::delete(pod).with_samples([TAINT_DELETIONS.of(1), TAINT_DELAY.elapsed(due, now)]));
 }
@@ -88,7 +88,7 @@ mod tests {
     use super::*;
     use k8s_openapi::api::core::v1::Toleration;
 
-    fn check(tolerations: &[(&str, Option<i64>)], taints: &[&str], expected: Tolerance) {
+    fn check(tolerations: &[(&str, Option<i64>)], taints: &[&str], expected: TolerationLimit) {
         let mut pod = Pod::default();
         let convert = |(key, seconds): &(&str, Option<i64>)| Toleration {
             key: Some((*key).into()),
@@ -106,14 +106,14 @@ mod tests {
 
     #[test]
     fn the_shortest_toleration_counts() {
-        check(&[], &[], Tolerance::Forever);
-        check(&[], &["a"], Tolerance::Expired);
-        check(&[("a", None)], &["a"], Tolerance::Forever);
-        check(&[("a", None)], &["a", "b"], Tolerance::Expired);
-        check(&[("a", Some(300)), ("b", Some(60))], &["a", "b"], Tolerance::ForSeconds(60));
-        check(&[("a", Some(300)), ("b", Some(60))], &["a"], Tolerance::ForSeconds(300));
-        check(&[("a", None), ("a", Some(1))], &["a"], Tolerance::Forever);
-        check(&[("a", Some(0))], &["a"], Tolerance::Expired);
+        check(&[], &[], TolerationLimit::Forever);
+        check(&[], &["a"], TolerationLimit::Expired);
+        check(&[("a", None)], &["a"], TolerationLimit::Forever);
+        check(&[("a", None)], &["a", "b"], TolerationLimit::Expired);
+        check(&[("a", Some(300)), ("b", Some(60))], &["a", "b"], TolerationLimit::ForSeconds(60));
+        check(&[("a", Some(300)), ("b", Some(60))], &["a"], TolerationLimit::ForSeconds(300));
+        check(&[("a", None), ("a", Some(1))], &["a"], TolerationLimit::Forever);
+        check(&[("a", Some(0))], &["a"], TolerationLimit::Expired);
     }
 
     #[test]
@@ -130,7 +130,7 @@ mod tests {
             ..Toleration::default()
         }]);
         let pods = [Arc::new(pod)];
-        let mut waiting = Waiting::new();
+        let mut waiting = TolerationPeriods::new();
         assert!(plan(&node, &pods, &mut waiting, at(100)).ops.is_empty());
         assert!(plan(&node, &pods, &mut waiting, at(129)).ops.is_empty());
         assert!(plan(&node, &pods, &mut waiting, at(130)).ops.iter().any(Op::is_delete));
@@ -138,7 +138,7 @@ mod tests {
 
     #[test]
     fn a_later_taint_is_tolerated_from_when_it_came() {
-        let (mut waiting, at) = (Waiting::new(), crate::testing::at);
+        let (mut waiting, at) = (TolerationPeriods::new(), crate::testing::at);
         for (now, seconds, ends) in [(0, 300, 300), (100, 60, 160), (150, 60, 160), (155, 300, 300), (290, 60, 300)] {
             assert_eq!(eviction_time(&mut waiting, &Pod::default(), seconds, at(now)), at(ends), "at {now}");
         }

@@ -25,7 +25,7 @@ pub fn is_auto(service: &Service) -> bool {
 }
 
 /// Returns a node's zone and allocatable CPU, if known. Returns `None` for unready and control-plane nodes.
-pub fn weight(node: &Node) -> Option<(Option<String>, Option<String>)> {
+pub fn zone_and_cpu(node: &Node) -> Option<(Option<String>, Option<String>)> {
     if !is_ready(node) || CONTROL_PLANE_LABELS.iter().any(|role| node.label(role).is_some()) {
         return None;
     }
@@ -36,7 +36,7 @@ pub fn weight(node: &Node) -> Option<(Option<String>, Option<String>)> {
 /// Returns each zone's fraction of the allocatable CPU.
 fn cpu_ratios(nodes: &[Arc<Node>]) -> Result<BTreeMap<String, f64>, String> {
     let mut zones: BTreeMap<String, f64> = BTreeMap::new();
-    for (zone, cpu) in nodes.iter().filter_map(|node| weight(node)) {
+    for (zone, cpu) in nodes.iter().filter_map(|node| zone_and_cpu(node)) {
         let cpu = cpu.and_then(|amount| amount.parse::<Quantity>().ok()).map(|amount| amount.as_f64());
         let (Some(zone), Some(cpu)) = (zone, cpu.filter(|amount| *amount > 0.0)) else {
             return Err(
@@ -54,14 +54,14 @@ fn cpu_ratios(nodes: &[Arc<Node>]) -> Result<BTreeMap<String, f64>, String> {
 }
 
 /// Sets hints on all ready endpoints, or on none and returns the reason.
-pub fn hint(endpoints: &mut [&mut Endpoint], nodes: &[Arc<Node>]) -> Result<(), String> {
+pub fn assign_hints(endpoints: &mut [&mut Endpoint], nodes: &[Arc<Node>]) -> Result<(), String> {
     endpoints.iter_mut().for_each(|endpoint| endpoint.hints = None);
     let ready = |endpoint: &Endpoint| endpoint.conditions.as_ref().and_then(|c| c.ready).unwrap_or(true);
     let mut ready_endpoints: Vec<&mut &mut Endpoint> =
         endpoints.iter_mut().filter(|endpoint| ready(endpoint)).collect();
     let desired = desired_per_zone(&cpu_ratios(nodes)?, ready_endpoints.len())?;
     let zones: Option<Vec<String>> = ready_endpoints.iter().map(|endpoint| endpoint.zone.clone()).collect();
-    let zones = redistribute(zones.ok_or("One or more endpoints do not have a zone specified")?, &desired);
+    let zones = redistribute_endpoints(zones.ok_or("One or more endpoints do not have a zone specified")?, &desired);
     for (endpoint, zone) in ready_endpoints.iter_mut().zip(zones) {
         endpoint.hints = Some(EndpointHints { for_zones: Some(vec![ForZone { name: zone }]), for_nodes: None });
     }
@@ -85,7 +85,7 @@ fn desired_per_zone(ratios: &BTreeMap<String, f64>, endpoints: usize) -> Result<
 }
 
 /// Reassigns endpoints from zones with too many to zones with too few, while that improves the balance.
-fn redistribute(mut zones: Vec<String>, desired: &BTreeMap<String, f64>) -> Vec<String> {
+fn redistribute_endpoints(mut zones: Vec<String>, desired: &BTreeMap<String, f64>) -> Vec<String> {
     loop {
         let mut missing = desired.clone();
         zones.iter().for_each(|zone| *missing.entry(zone.clone()).or_default() -= 1.0);
@@ -122,7 +122,7 @@ mod tests {
     fn check(nodes: &[Arc<Node>], own: &[&str], expected: Result<&[&str], &str>) {
         let endpoint = |zone: &&str| Endpoint { zone: Some((*zone).to_owned()), ..Endpoint::default() };
         let mut endpoints: Vec<Endpoint> = own.iter().map(endpoint).collect();
-        let hinted = hint(&mut endpoints.iter_mut().collect::<Vec<_>>(), nodes);
+        let hinted = assign_hints(&mut endpoints.iter_mut().collect::<Vec<_>>(), nodes);
         let zone = |endpoint: &Endpoint| endpoint.hints.as_ref()?.for_zones.as_ref()?.first().map(|z| z.name.clone());
         let zones: Vec<String> = endpoints.iter().filter_map(zone).collect();
         match expected {

@@ -18,7 +18,7 @@ use nix::sys::resource::{UsageWho, getrusage};
 use nix::sys::time::TimeValLike;
 use nix::sys::wait::{Id, WaitPidFlag, waitid};
 use proxy::kernel::KernelRules;
-use proxyrules::{Config, Family, LocalDetector, Mode, Model, Observed, Sync};
+use proxyrules::{Config, Family, LocalDetector, Mode, Model, ObservedChains, SyncCommands};
 use serde_json::{Value, json};
 
 /// The number of nodes that the endpoints are spread over. With 10,000 Services, this node has about a hundred, like a
@@ -60,20 +60,20 @@ fn main() -> anyhow::Result<()> {
     let flags = Flags::parse();
     for mode in Mode::ALL.into_iter().filter(|mode| flags.modes.iter().any(|name| name == mode.as_str())) {
         for &services in &flags.services {
-            let run = Run { flags: &flags, kernel: KernelRules { mode, family: Family::V4 }, services };
+            let run = BenchmarkRun { flags: &flags, kernel: KernelRules { mode, family: Family::V4 }, services };
             std::thread::scope(|scope| scope.spawn(|| run.in_namespace()).join()).expect("a run does not panic")?;
         }
     }
     Ok(())
 }
 
-struct Run<'a> {
+struct BenchmarkRun<'a> {
     flags: &'a Flags,
     kernel: KernelRules,
     services: u32,
 }
 
-impl Run<'_> {
+impl BenchmarkRun<'_> {
     fn in_namespace(&self) -> anyhow::Result<()> {
         unshare(CloneFlags::CLONE_NEWNET).context("failed to create a network namespace")?;
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
@@ -91,7 +91,7 @@ impl Run<'_> {
             model.apply_service(&service(number));
             model.apply_slice(&slice(number, endpoints));
         }
-        self.report("first", vec![self.sample(|| model.full_sync(&Observed::default())).await?]);
+        self.report("first", vec![self.sample(|| model.full_sync(&ObservedChains::default())).await?]);
         let mut samples = Vec::new();
         for change in 0..self.flags.changes {
             model.apply_slice(&slice(change % self.services, endpoints + 1 - change / self.services % 2));
@@ -104,7 +104,7 @@ impl Run<'_> {
             samples.push(self.sample(|| model.sync()).await?);
         }
         self.report("service", samples);
-        let observed = self.kernel.observe().await?;
+        let observed = self.kernel.read_existing().await?;
         self.report("full", vec![self.sample(|| model.full_sync(&observed)).await?]);
         Ok(())
     }
@@ -116,7 +116,7 @@ impl Run<'_> {
         config
     }
 
-    async fn sample(&self, render: impl FnOnce() -> Sync) -> anyhow::Result<Sample> {
+    async fn sample(&self, render: impl FnOnce() -> SyncCommands) -> anyhow::Result<Sample> {
         let (started, cpu) = (Instant::now(), cpu_of_commands()?);
         let sync = render();
         let render = started.elapsed();

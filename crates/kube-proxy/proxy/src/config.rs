@@ -19,7 +19,7 @@ const API_VERSION: &str = "kubeproxy.config.k8s.io/v1alpha1";
 const KIND: &str = "KubeProxyConfiguration";
 
 /// Fields of upstream's configuration that have no effect here. They are accepted, so that upstream's files load.
-const IGNORED: [&str; 10] = [
+const IGNORED_FIELDS: [&str; 10] = [
     "bindAddressHardFail",
     "configSyncPeriod",
     "enableProfiling",
@@ -35,7 +35,7 @@ const IGNORED: [&str; 10] = [
 /// The supported fields of `KubeProxyConfiguration`.
 #[derive(Debug, Default, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
-struct File {
+struct ConfigFile {
     bind_address: String,
     #[serde(rename = "clientConnection")]
     client: ClientConnection,
@@ -47,10 +47,10 @@ struct File {
     feature_gates: BTreeMap<String, bool>,
     healthz_bind_address: Option<String>,
     hostname_override: String,
-    iptables: Section,
+    iptables: ModeSection,
     metrics_bind_address: Option<String>,
     mode: String,
-    nftables: Section,
+    nftables: ModeSection,
     node_port_addresses: Option<Vec<String>>,
     oom_score_adj: Option<i32>,
     #[serde(flatten)]
@@ -73,7 +73,7 @@ struct DetectLocal {
 /// The `iptables` or `nftables` section. Only that of the selected mode is used.
 #[derive(Debug, Default, Deserialize)]
 #[serde(rename_all = "camelCase", default, deny_unknown_fields)]
-struct Section {
+struct ModeSection {
     masquerade_bit: Option<u8>,
     masquerade_all: bool,
     localhost_node_ports: Option<bool>,
@@ -118,7 +118,7 @@ impl Config {
     pub fn load(flags: &Flags) -> anyhow::Result<Self> {
         let file = match &flags.config {
             Some(path) => read(path)?,
-            None => File::default(),
+            None => ConfigFile::default(),
         };
         Self::new(file, flags)
     }
@@ -134,7 +134,7 @@ impl Config {
         Self::new(file, &clap::Parser::try_parse_from(["kube-proxy"])?).map(drop)
     }
 
-    fn new(mut file: File, flags: &Flags) -> anyhow::Result<Self> {
+    fn new(mut file: ConfigFile, flags: &Flags) -> anyhow::Result<Self> {
         let gates = gates(&file, &flags.feature_gates)?;
         let requested = flags.proxy_mode.as_deref().unwrap_or(&file.mode);
         let (mode, is_ipvs) = (mode(requested)?, requested == "ipvs");
@@ -158,7 +158,7 @@ impl Config {
         ensure!(bit < 32, "{}.masqueradeBit must be within [0, 31]", mode.as_str());
         Ok(Self {
             mode,
-            external_ips: gates.is_on(EXTERNAL_IPS),
+            external_ips: gates.is_on(EXTERNAL_IPS_GATE),
             kubeconfig,
             master: flags.master.clone(),
             oom_score_adj: flags.oom_score_adj.or(file.oom_score_adj),
@@ -230,9 +230,9 @@ impl Config {
 pub const IPVS_WARNING: &str = "proxy mode ipvs is deprecated; using nftables, which selects endpoints at random";
 
 /// Collects the settings that upstream's IPVS mode reads from the `iptables` and `ipvs` sections.
-fn ipvs_section(file: &File) -> Section {
+fn ipvs_section(file: &ConfigFile) -> ModeSection {
     let period = |name: &str| file.rest.get("ipvs").and_then(|ipvs| ipvs[name].as_str()).unwrap_or_default().to_owned();
-    Section {
+    ModeSection {
         sync_period: period("syncPeriod"),
         min_sync_period: period("minSyncPeriod"),
         localhost_node_ports: None,
@@ -241,23 +241,23 @@ fn ipvs_section(file: &File) -> Section {
 }
 
 /// The feature gate that, when disabled, makes kube-proxy ignore the `externalIPs` of Services.
-const EXTERNAL_IPS: &str = "AllowServiceExternalIPs";
+const EXTERNAL_IPS_GATE: &str = "AllowServiceExternalIPs";
 
-fn gates(file: &File, flag: &str) -> anyhow::Result<Gates> {
+fn gates(file: &ConfigFile, flag: &str) -> anyhow::Result<Gates> {
     let mut external_ips = true;
     for (name, value) in &file.feature_gates {
-        if name == EXTERNAL_IPS {
+        if name == EXTERNAL_IPS_GATE {
             external_ips = *value;
-        } else if let Err(error) = Gates::kubernetes(&format!("{name}={value}"), &[]) {
+        } else if let Err(error) = Gates::parse_kubernetes_gates(&format!("{name}={value}"), &[]) {
             // No other gate concerns kube-proxy.
             tracing::warn!(%error, "ignoring a feature gate in the configuration file");
         }
     }
-    Gates::kubernetes(&format!("{EXTERNAL_IPS}={external_ips},{flag}"), &[EXTERNAL_IPS])
+    Gates::parse_kubernetes_gates(&format!("{EXTERNAL_IPS_GATE}={external_ips},{flag}"), &[EXTERNAL_IPS_GATE])
         .map_err(|error| anyhow::anyhow!("--feature-gates: {error}"))
 }
 
-fn read(path: &std::path::Path) -> anyhow::Result<File> {
+fn read(path: &std::path::Path) -> anyhow::Result<ConfigFile> {
     let file = match daemon::config::load(path, API_VERSION, KIND) {
         Ok(file) => file,
         Err(_) => decode(daemon::config::load(path, API_VERSION, KIND)?).with_context(|| path.display().to_string())?,
@@ -267,11 +267,11 @@ fn read(path: &std::path::Path) -> anyhow::Result<File> {
 }
 
 /// Decodes a document as Go does, where a field without a value is unset.
-fn decode(mut document: Value) -> anyhow::Result<File> {
+fn decode(mut document: Value) -> anyhow::Result<ConfigFile> {
     remove_nulls(&mut document);
     // Errors name the field, because a position in the re-encoded document would mislead.
     for (field, value) in document.as_object().into_iter().flatten() {
-        if let Err(error) = daemon::config::yaml::<File>(&serde_json::json!({field: value}).to_string()) {
+        if let Err(error) = daemon::config::yaml::<ConfigFile>(&serde_json::json!({field: value}).to_string()) {
             bail!("{field}: {}", error.without_snippet().to_string().split(" at line").next().unwrap_or_default());
         }
     }
@@ -285,12 +285,12 @@ fn remove_nulls(value: &mut Value) {
     }
 }
 
-fn check_fields(file: &File) -> anyhow::Result<()> {
+fn check_fields(file: &ConfigFile) -> anyhow::Result<()> {
     for (field, value) in &file.rest {
         if matches!(field.as_str(), "apiVersion" | "kind") {
             continue;
         }
-        ensure!(IGNORED.contains(&field.as_str()), "unknown field {field:?}");
+        ensure!(IGNORED_FIELDS.contains(&field.as_str()), "unknown field {field:?}");
         if !is_empty(value) {
             tracing::warn!(%field, "ignoring unsupported field in the configuration file");
         }
@@ -493,8 +493,9 @@ mod tests {
 
     #[test]
     fn external_ips_can_be_disabled_by_file_or_flag() {
-        let allowed =
-            |yaml, flag| gates(&daemon::config::yaml(yaml).expect("valid"), flag).expect("valid").is_on(EXTERNAL_IPS);
+        let allowed = |yaml, flag| {
+            gates(&daemon::config::yaml(yaml).expect("valid"), flag).expect("valid").is_on(EXTERNAL_IPS_GATE)
+        };
         assert!(allowed("featureGates: {Removed: true}", ""));
         assert!(!allowed("featureGates: {AllowServiceExternalIPs: false}", ""));
         assert!(!allowed("featureGates: {AllowServiceExternalIPs: true}", "AllowServiceExternalIPs=false"));

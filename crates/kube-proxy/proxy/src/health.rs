@@ -10,7 +10,7 @@ use http::StatusCode;
 use jiff::Timestamp;
 use parking_lot::Mutex;
 
-use crate::http::{Handler, Page};
+use crate::http::{Handler, HealthResponse};
 
 /// The health state, which the proxiers update and the health server reads.
 #[derive(Debug)]
@@ -32,17 +32,17 @@ impl ProxyHealth {
         Self { timeout, state: Mutex::new(State { eligible: true, ..State::default() }) }
     }
 
-    pub(crate) fn queued(&self, family: proxyrules::Family, now: Timestamp) {
+    pub(crate) fn mark_update_queued(&self, family: proxyrules::Family, now: Timestamp) {
         self.state.lock().pending_since[family as usize].get_or_insert(now);
     }
 
-    pub fn updated(&self, family: proxyrules::Family, now: Timestamp) {
+    pub fn mark_updated(&self, family: proxyrules::Family, now: Timestamp) {
         let mut state = self.state.lock();
         state.pending_since[family as usize] = None;
         state.last_updated = Some(now);
     }
 
-    pub(crate) fn set_eligible(&self, eligible: bool) {
+    pub(crate) fn set_node_eligible(&self, eligible: bool) {
         self.state.lock().eligible = eligible;
     }
 
@@ -52,7 +52,7 @@ impl ProxyHealth {
     }
 
     /// Returns the response for `path`, or `None` if it is not a health check.
-    pub fn page(&self, path: &str, now: Timestamp) -> Option<Page> {
+    pub fn response_for(&self, path: &str, now: Timestamp) -> Option<HealthResponse> {
         let check_node = match path {
             "/healthz" => true,
             "/livez" => false,
@@ -72,12 +72,12 @@ impl ProxyHealth {
             body["nodeEligible"] = state.eligible.into();
         }
         let status = if ok { StatusCode::OK } else { StatusCode::SERVICE_UNAVAILABLE };
-        Some(Page { status, headers: Vec::new(), body: body.to_string() })
+        Some(HealthResponse { status, headers: Vec::new(), body: body.to_string() })
     }
 }
 
 pub fn handler(health: Arc<ProxyHealth>) -> Handler {
-    Arc::new(move |path| health.page(path, Timestamp::now()))
+    Arc::new(move |path| health.response_for(path, Timestamp::now()))
 }
 
 #[cfg(test)]
@@ -90,20 +90,20 @@ mod tests {
         let at = |second: i64| Timestamp::from_second(second).expect("in range");
         let health = ProxyHealth::new(Duration::from_secs(60));
         let check = |path: &str, now: i64, expected: u16| {
-            let page = health.page(path, at(now)).expect("a known path");
+            let page = health.response_for(path, at(now)).expect("a known path");
             assert_eq!(page.status.as_u16(), expected, "{path} at {now}: {}", page.body);
         };
         check("/healthz", 0, 200);
-        health.queued(Family::V4, at(10));
-        health.queued(Family::V4, at(65));
+        health.mark_update_queued(Family::V4, at(10));
+        health.mark_update_queued(Family::V4, at(65));
         check("/healthz", 69, 200);
         check("/healthz", 71, 503);
         check("/livez", 71, 503);
-        health.updated(Family::V4, at(72));
+        health.mark_updated(Family::V4, at(72));
         check("/healthz", 500, 200);
-        health.set_eligible(false);
+        health.set_node_eligible(false);
         check("/healthz", 500, 503);
         check("/livez", 500, 200);
-        assert_eq!(health.page("/other", at(1)), None);
+        assert_eq!(health.response_for("/other", at(1)), None);
     }
 }

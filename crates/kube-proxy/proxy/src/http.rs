@@ -21,7 +21,7 @@ const HEADER_TIMEOUT: Duration = Duration::from_secs(10);
 const MAX_CONNECTIONS: usize = 64;
 
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Page {
+pub struct HealthResponse {
     pub status: StatusCode,
     pub headers: Vec<(&'static str, String)>,
     /// A JSON document.
@@ -29,7 +29,7 @@ pub struct Page {
 }
 
 /// Returns the response for a path, or `None` for 404.
-pub(crate) type Handler = Arc<dyn Fn(&str) -> Option<Page> + Send + Sync>;
+pub(crate) type Handler = Arc<dyn Fn(&str) -> Option<HealthResponse> + Send + Sync>;
 
 /// Serves until the token is cancelled. Closes connections to local addresses that `is_served` rejects.
 pub async fn serve(
@@ -50,12 +50,12 @@ pub async fn serve(
             continue;
         };
         if stream.local_addr().is_ok_and(|local| is_served(local.ip().to_canonical())) {
-            limiter.spawn(peer.ip(), connection(stream, handler.clone()));
+            limiter.spawn(peer.ip(), serve_connection(stream, handler.clone()));
         }
     }
 }
 
-async fn connection(stream: tokio::net::TcpStream, handler: Handler) {
+async fn serve_connection(stream: tokio::net::TcpStream, handler: Handler) {
     let service = service_fn(move |request: http::Request<hyper::body::Incoming>| {
         std::future::ready(respond(handler(request.uri().path())))
     });
@@ -66,7 +66,7 @@ async fn connection(stream: tokio::net::TcpStream, handler: Handler) {
     }
 }
 
-fn respond(page: Option<Page>) -> http::Result<Response<Full<Bytes>>> {
+fn respond(page: Option<HealthResponse>) -> http::Result<Response<Full<Bytes>>> {
     let Some(page) = page else {
         return Response::builder().status(StatusCode::NOT_FOUND).body("404 page not found\n".into());
     };

@@ -6,7 +6,7 @@ use netfilter::iptables::{Backend, Iptables};
 use proxyrules::Family;
 
 /// `nft`, `legacy` or `auto`. If it is unset, kube-proxy runs the plain commands.
-const VARIABLE: &str = "COXSWAIN_IPTABLES_BACKEND";
+const BACKEND_ENV_VAR: &str = "COXSWAIN_IPTABLES_BACKEND";
 /// Chains that kubelets create with the host's commands.
 const KUBELET_CHAINS: [&str; 3] = [":KUBE-IPTABLES-HINT ", ":KUBE-KUBELET-CANARY ", ":KUBE-KUBELET-FIREWALL "];
 
@@ -14,7 +14,7 @@ static SELECTED: OnceLock<Backend> = OnceLock::new();
 
 /// Selects the backend for the rest of this process.
 pub async fn select() -> anyhow::Result<()> {
-    let backend = match std::env::var(VARIABLE).unwrap_or_default().as_str() {
+    let backend = match std::env::var(BACKEND_ENV_VAR).unwrap_or_default().as_str() {
         "" => return Ok(()),
         "nft" => Backend::Nft,
         "legacy" => Backend::Legacy,
@@ -22,7 +22,7 @@ pub async fn select() -> anyhow::Result<()> {
             Backend::Legacy
         }
         "auto" => Backend::Nft,
-        other => anyhow::bail!("{VARIABLE} must be auto, nft or legacy, not {other:?}"),
+        other => anyhow::bail!("{BACKEND_ENV_VAR} must be auto, nft or legacy, not {other:?}"),
     };
     let backend = SELECTED.get_or_init(|| backend);
     tracing::info!(?backend, "selected iptables backend");

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use netfilter::{Error, Iptables, nft};
-use proxyrules::{Family, Frontend, Mode, Observed, Probe, Sync};
+use proxyrules::{Family, FlushCheck, Frontend, Mode, ObservedChains, SyncCommands};
 
 #[derive(Debug, Clone, Copy)]
 pub struct KernelRules {
@@ -13,10 +13,10 @@ pub struct KernelRules {
 
 impl KernelRules {
     /// Reads the existing chains and jumps, for a full sync.
-    pub async fn observe(self) -> Result<Observed, Error> {
+    pub async fn read_existing(self) -> Result<ObservedChains, Error> {
         Ok(match self.mode {
-            Mode::Iptables => Observed::parse(&self.iptables().save().await?),
-            Mode::Nftables => Observed::parse_nftables(&nft::list_chains(self.family.nft()).await?, self.family),
+            Mode::Iptables => ObservedChains::parse(&self.iptables().save().await?),
+            Mode::Nftables => ObservedChains::parse_nftables(&nft::list_chains(self.family.nft()).await?, self.family),
         })
     }
 
@@ -36,7 +36,7 @@ impl KernelRules {
         Ok(frontends)
     }
 
-    pub async fn write(self, sync: &Sync) -> Result<(), Error> {
+    pub async fn write(self, sync: &SyncCommands) -> Result<(), Error> {
         for text in sync.prepare.iter().chain(&sync.restore) {
             self.apply(text).await?;
         }
@@ -44,10 +44,10 @@ impl KernelRules {
     }
 
     /// Returns false if another program has flushed the rules.
-    pub async fn is_intact(self, probe: &Probe) -> Result<bool, Error> {
+    pub async fn is_intact(self, probe: &FlushCheck) -> Result<bool, Error> {
         let canaries = match probe {
-            Probe::Iptables(canaries) => canaries,
-            Probe::Nftables(text) => return nft::all_exist(text).await,
+            FlushCheck::Iptables(canaries) => canaries,
+            FlushCheck::Nftables(text) => return nft::all_exist(text).await,
         };
         for ((table, chain), words) in canaries {
             let listing = self.iptables().list(table.as_str(), chain).await?;

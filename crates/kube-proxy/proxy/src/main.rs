@@ -1,12 +1,12 @@
 use anyhow::Context;
-use daemon::flags::Validatable;
+use daemon::flags::WithValidateOnly;
 use proxy::config::Config;
 use proxy::flags::Flags;
 
 fn main() -> anyhow::Result<()> {
-    let Validatable::<Flags> { line: flags, validate_only, .. } = daemon::empty_flags::parse_overrides();
+    let WithValidateOnly::<Flags> { line: flags, validate_only, .. } = daemon::empty_flags::parse_overrides();
     daemon::telemetry::init(&flags.log);
-    daemon::emulation::report(flags.emulation.version());
+    daemon::emulation::set_reported_version(flags.emulation.version());
     let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build()?;
     runtime.block_on(async {
         if flags.cleanup && !validate_only {

@@ -11,23 +11,23 @@ use prometheus_client::registry::{Metric, Registry};
 use proxyrules::{Mode, RuleSet, Stats, Table};
 
 #[derive(Debug, Clone, PartialEq, Eq, Hash, EncodeLabelSet)]
-pub(crate) struct ByFamily {
+pub(crate) struct IpFamilyLabel {
     ip_family: &'static str,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Hash, EncodeLabelSet)]
-pub(crate) struct ByTable {
+pub(crate) struct TableLabels {
     table: &'static str,
     ip_family: &'static str,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Hash, EncodeLabelSet)]
-pub(crate) struct ByPolicy {
+pub(crate) struct TrafficPolicyLabels {
     traffic_policy: &'static str,
     ip_family: &'static str,
 }
 
-type Durations = Family<ByFamily, Histogram>;
+type Durations = Family<IpFamilyLabel, Histogram>;
 
 /// Clones share the same metrics.
 #[derive(Debug, Clone)]
@@ -36,18 +36,18 @@ pub struct Metrics {
     full_sync: Durations,
     partial_sync: Durations,
     network_programming: Durations,
-    last_sync: Family<ByFamily, Gauge>,
-    last_queued: Family<ByFamily, Gauge>,
-    restore_failures: Family<ByFamily, Counter>,
-    partial_restore_failures: Family<ByFamily, Counter>,
-    nftables_failures: Family<ByFamily, Counter>,
-    rules: Family<ByTable, Gauge>,
-    rules_last: Family<ByTable, Gauge>,
-    service_changes: Family<ByFamily, Counter>,
-    services_pending: Family<ByFamily, Gauge>,
-    endpoint_changes: Family<ByFamily, Counter>,
-    endpoints_pending: Family<ByFamily, Gauge>,
-    no_local_endpoints: Family<ByPolicy, Gauge>,
+    last_sync: Family<IpFamilyLabel, Gauge>,
+    last_queued: Family<IpFamilyLabel, Gauge>,
+    restore_failures: Family<IpFamilyLabel, Counter>,
+    partial_restore_failures: Family<IpFamilyLabel, Counter>,
+    nftables_failures: Family<IpFamilyLabel, Counter>,
+    rules: Family<TableLabels, Gauge>,
+    rules_last: Family<TableLabels, Gauge>,
+    service_changes: Family<IpFamilyLabel, Counter>,
+    services_pending: Family<IpFamilyLabel, Gauge>,
+    endpoint_changes: Family<IpFamilyLabel, Counter>,
+    endpoints_pending: Family<IpFamilyLabel, Gauge>,
+    no_local_endpoints: Family<TrafficPolicyLabels, Gauge>,
 }
 
 fn add<M: Metric + Clone + Default>(registry: &mut Registry, name: &str, help: &str) -> M {
@@ -112,7 +112,7 @@ impl Metrics {
         }
     }
 
-    pub fn of(&self, family: proxyrules::Family) -> FamilyMetrics {
+    pub fn for_family(&self, family: proxyrules::Family) -> FamilyMetrics {
         FamilyMetrics { all: self.clone(), family: family.address_type() }
     }
 }
@@ -125,8 +125,8 @@ pub struct FamilyMetrics {
 }
 
 impl FamilyMetrics {
-    fn key(&self) -> ByFamily {
-        ByFamily { ip_family: self.family }
+    fn key(&self) -> IpFamilyLabel {
+        IpFamilyLabel { ip_family: self.family }
     }
 
     pub fn service_changed(&self) {
@@ -139,7 +139,7 @@ impl FamilyMetrics {
         self.all.endpoints_pending.get_or_create(&self.key()).inc();
     }
 
-    pub(crate) fn queued(&self, now_seconds: i64) {
+    pub(crate) fn record_sync_queued(&self, now_seconds: i64) {
         self.all.last_queued.get_or_create(&self.key()).set(now_seconds);
     }
 
@@ -148,7 +148,7 @@ impl FamilyMetrics {
         self.all.endpoints_pending.get_or_create(&self.key()).set(0);
     }
 
-    pub fn synced(&self, took: Duration, full: bool, now_seconds: i64) {
+    pub fn record_sync(&self, took: Duration, full: bool, now_seconds: i64) {
         let kind = if full { &self.all.full_sync } else { &self.all.partial_sync };
         kind.get_or_create(&self.key()).observe(took.as_secs_f64());
         self.all.sync.get_or_create(&self.key()).observe(took.as_secs_f64());
@@ -166,11 +166,11 @@ impl FamilyMetrics {
         }
     }
 
-    pub(crate) fn programmed(&self, seconds_after_trigger: f64) {
+    pub(crate) fn record_programming_latency(&self, seconds_after_trigger: f64) {
         self.all.network_programming.get_or_create(&self.key()).observe(seconds_after_trigger);
     }
 
-    pub fn rules(&self, rules: &RuleSet, restore: &str) {
+    pub fn record_rule_counts(&self, rules: &RuleSet, restore: &str) {
         let mut written = [0usize; 3];
         let mut table = 0;
         for line in restore.lines() {
@@ -180,20 +180,20 @@ impl FamilyMetrics {
             written[table] += usize::from(line.starts_with("-A "));
         }
         for (table, written) in Table::ALL.into_iter().zip(written) {
-            let key = ByTable { table: table.as_str(), ip_family: self.family };
-            self.all.rules.get_or_create(&key).set(count(rules.rules(table)));
-            self.all.rules_last.get_or_create(&key).set(count(written));
+            let key = TableLabels { table: table.as_str(), ip_family: self.family };
+            self.all.rules.get_or_create(&key).set(to_gauge_value(rules.rule_count(table)));
+            self.all.rules_last.get_or_create(&key).set(to_gauge_value(written));
         }
     }
 
-    pub fn stats(&self, stats: &Stats) {
+    pub fn record_stats(&self, stats: &Stats) {
         for (traffic_policy, number) in [("internal", stats.no_local_internal), ("external", stats.no_local_external)] {
-            let key = ByPolicy { traffic_policy, ip_family: self.family };
-            self.all.no_local_endpoints.get_or_create(&key).set(count(number));
+            let key = TrafficPolicyLabels { traffic_policy, ip_family: self.family };
+            self.all.no_local_endpoints.get_or_create(&key).set(to_gauge_value(number));
         }
     }
 }
 
-fn count(number: usize) -> i64 {
+fn to_gauge_value(number: usize) -> i64 {
     i64::try_from(number).unwrap_or(i64::MAX)
 }

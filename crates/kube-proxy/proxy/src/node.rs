@@ -39,7 +39,7 @@ impl NodeInfo {
     }
 
     /// Returns whether the rules can be rendered. NodeCIDR detection needs the node's pod CIDR first.
-    pub(crate) fn is_sufficient(&self, config: &Config) -> bool {
+    pub(crate) fn can_render_rules(&self, config: &Config) -> bool {
         config.detect_local != DetectLocalMode::NodeCidr || !self.pod_cidrs.is_empty()
     }
 }
@@ -55,7 +55,7 @@ pub(crate) fn rules_config(
     rules.mode = config.mode;
     rules.zone.clone_from(&node_info.zone);
     let known = config.bind_address.iter().chain(&node_info.ips);
-    rules.node_ips = known.copied().filter(|ip| family.holds(*ip)).collect();
+    rules.node_ips = known.copied().filter(|ip| family.contains(*ip)).collect();
     rules.local_detector = local_detector(config, node_info, family);
     rules.masquerade_bit = config.masquerade_bit;
     rules.masquerade_all = config.masquerade_all;
@@ -71,7 +71,7 @@ pub(crate) fn rules_config(
 
 fn local_detector(config: &Config, node_info: &NodeInfo, family: Family) -> LocalDetector {
     let of_family = |cidrs: &[IpNet]| {
-        let cidr = cidrs.iter().find(|cidr| family.holds(cidr.addr()));
+        let cidr = cidrs.iter().find(|cidr| family.contains(cidr.addr()));
         cidr.map_or(LocalDetector::Unknown, |cidr| LocalDetector::Cidr(*cidr))
     };
     match &config.detect_local {
@@ -87,7 +87,7 @@ fn node_port_addresses(listed: &[String], node_ips: &BTreeSet<IpAddr>, family: F
         return NodePortAddresses::Only(node_ips.clone());
     }
     let nets: Vec<IpNet> = listed.iter().filter_map(|net| gosyntax::net::cidr(net)).collect();
-    let mut nets = nets.iter().filter(|net| family.holds(net.addr())).peekable();
+    let mut nets = nets.iter().filter(|net| family.contains(net.addr())).peekable();
     if nets.peek().is_none() || nets.clone().any(|net| net.prefix_len() == 0) {
         return NodePortAddresses::All;
     }

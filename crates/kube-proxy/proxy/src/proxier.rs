@@ -15,7 +15,7 @@ use k8s_openapi::api::core::v1::Service;
 use k8s_openapi::api::discovery::v1::EndpointSlice;
 use netfilter::{Error, conntrack};
 use parking_lot::Mutex;
-use proxyrules::{Frontend, Mode, Model, Observed, ServiceKey, SliceKey, StaleFlow, Sync};
+use proxyrules::{Frontend, Mode, Model, ObservedChains, ServiceKey, SliceKey, StaleFlow, SyncCommands};
 use tokio::sync::Notify;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
@@ -31,7 +31,7 @@ const FULL_SYNC_PERIOD: Duration = Duration::from_secs(3600);
 const RETRY_FIRST: Duration = Duration::from_secs(1);
 const RETRY_MAX: Duration = Duration::from_secs(30);
 /// The most trigger times that are kept between two syncs for the latency metric. Further changes are not measured.
-const MAX_TRIGGERS: usize = 1000;
+const MAX_TRIGGER_TIMES: usize = 1000;
 const TRIGGER_ANNOTATION: &str = "endpoints.kubernetes.io/last-change-trigger-time";
 
 /// The minimum interval between syncs, and the interval of the check for flushed rules.
@@ -97,7 +97,7 @@ impl Proxier {
         if *self.model.lock().config() != config {
             self.model.lock().set_config(config);
             self.full_wanted.store(true, Ordering::Release);
-            self.queue();
+            self.request_sync();
         }
     }
 
@@ -108,14 +108,14 @@ impl Proxier {
             model.is_dirty()
         };
         if dirty {
-            self.queue();
+            self.request_sync();
         }
     }
 
-    fn queue(&self) {
+    fn request_sync(&self) {
         let now = Timestamp::now();
-        self.metrics.queued(now.as_second());
-        self.health.queued(self.family(), now);
+        self.metrics.record_sync_queued(now.as_second());
+        self.health.mark_update_queued(self.family(), now);
         self.wake.notify_one();
     }
 
@@ -127,7 +127,7 @@ impl Proxier {
         let annotations = slice.metadata.annotations.as_ref();
         let Some(annotation) = annotations.and_then(|annotations| annotations.get(TRIGGER_ANNOTATION)) else { return };
         let mut trigger_times = self.trigger_times.lock();
-        if trigger_times.len() < MAX_TRIGGERS {
+        if trigger_times.len() < MAX_TRIGGER_TIMES {
             // A change from before this process started says nothing about its latency.
             trigger_times.extend(annotation.parse::<Timestamp>().ok().filter(|time| *time > self.started));
         }
@@ -135,7 +135,7 @@ impl Proxier {
 
     /// Runs until the token is cancelled. The rules stay in the kernel afterwards.
     pub async fn run(&self, service_health: &ServiceHealth, token: CancellationToken) {
-        self.inherit_frontends().await;
+        self.load_old_udp_frontends().await;
         let mut failures = 0;
         let mut last_full = Instant::now();
         let mut next_check = last_full + self.periods.flush_check;
@@ -166,9 +166,9 @@ impl Proxier {
     }
 
     /// Reads the UDP frontends of the old rules, which include Services that were deleted while no kube-proxy ran.
-    async fn inherit_frontends(&self) {
+    async fn load_old_udp_frontends(&self) {
         // Mark a sync as pending, so that the health check fails if the command below hangs.
-        self.health.queued(self.family(), Timestamp::now());
+        self.health.mark_update_queued(self.family(), Timestamp::now());
         for mode in Mode::ALL {
             match (KernelRules { mode, ..self.kernel }).udp_frontends().await {
                 Ok(frontends) => self.inherited_frontends.lock().extend(frontends),
@@ -191,8 +191,8 @@ impl Proxier {
             }
             *next_check = Instant::now() + self.periods.flush_check;
             // Retry the health check servers, because a port that was in use may be free now.
-            service_health.apply().await;
-            let probe = self.model.lock().probe();
+            service_health.reconcile_servers().await;
+            let probe = self.model.lock().flush_check();
             match self.kernel.is_intact(&probe).await {
                 Ok(true) => {}
                 Ok(false) => {
@@ -210,18 +210,18 @@ impl Proxier {
 
     /// Reads the kernel's state. If syncs to the nftables table keep failing, another program has probably changed it,
     /// so it is reported as absent and gets recreated.
-    async fn observe(&self, failures: u32) -> Result<Observed, Error> {
+    async fn read_kernel_rules(&self, failures: u32) -> Result<ObservedChains, Error> {
         if self.kernel.mode == Mode::Nftables && failures > 1 {
-            return Ok(Observed::default());
+            return Ok(ObservedChains::default());
         }
-        self.kernel.observe().await
+        self.kernel.read_existing().await
     }
 
     async fn sync(&self, full: bool, failures: u32, service_health: &ServiceHealth) -> Result<(), Error> {
         let started = Instant::now();
         // Mark every sync as pending, so that one that fails or hangs makes the health check fail.
-        self.health.queued(self.family(), Timestamp::now());
-        let observed = if full { Some(self.observe(failures).await?) } else { None };
+        self.health.mark_update_queued(self.family(), Timestamp::now());
+        let observed = if full { Some(self.read_kernel_rules(failures).await?) } else { None };
         let trigger_times = std::mem::take(&mut *self.trigger_times.lock());
         self.metrics.clear_pending();
         let sync = {
@@ -233,7 +233,7 @@ impl Proxier {
         };
         self.apply(&sync, full).await?;
         let now = Timestamp::now();
-        self.report(&sync, started.elapsed(), full, now, &trigger_times);
+        self.record_sync(&sync, started.elapsed(), full, now, &trigger_times);
         let ports: Vec<_> = {
             let model = self.model.lock();
             service_health.set_addresses(model.config().family, model.config().node_port_addresses.clone());
@@ -243,7 +243,7 @@ impl Proxier {
         Ok(())
     }
 
-    async fn apply(&self, sync: &Sync, full: bool) -> Result<(), Error> {
+    async fn apply(&self, sync: &SyncCommands, full: bool) -> Result<(), Error> {
         self.stale_flows.lock().extend(sync.stale_flows.iter().cloned());
         self.kernel.write(sync).await.inspect_err(|_| self.metrics.write_failed(self.kernel.mode, full))?;
         // Remove the other mode's rules before deleting flows, because those rules could recreate the flows.
@@ -252,7 +252,7 @@ impl Proxier {
         }
         let reported = self.stale_flows.lock().clone();
         if full || !reported.is_empty() || !self.inherited_frontends.lock().is_empty() {
-            let filter = self.model.lock().flow_filter(reported).with_inherited(&self.inherited_frontends.lock());
+            let filter = self.model.lock().flow_filter(reported).with_old_frontends(&self.inherited_frontends.lock());
             let is_ipv6 = self.family() == proxyrules::Family::V6;
             match conntrack::delete_udp(is_ipv6, move |to, replier| filter.is_stale(to, replier)).await {
                 Ok(flows) => {
@@ -268,19 +268,26 @@ impl Proxier {
         Ok(())
     }
 
-    fn report(&self, sync: &Sync, took: Duration, full: bool, now: Timestamp, trigger_times: &[Timestamp]) {
+    fn record_sync(
+        &self,
+        sync: &SyncCommands,
+        took: Duration,
+        full: bool,
+        now: Timestamp,
+        trigger_times: &[Timestamp],
+    ) {
         let model = self.model.lock();
         // Changes that arrived during this sync have already woken the loop for another one.
-        self.health.updated(model.config().family, now);
-        self.metrics.synced(took, full, now.as_second());
+        self.health.mark_updated(model.config().family, now);
+        self.metrics.record_sync(took, full, now.as_second());
         let Some(text) = &sync.restore else { return };
         let stats = model.stats();
-        self.metrics.stats(&stats);
+        self.metrics.record_stats(&stats);
         if let Some(rules) = model.rules() {
-            self.metrics.rules(rules, text);
+            self.metrics.record_rule_counts(rules, text);
         }
         for trigger in trigger_times {
-            self.metrics.programmed(now.duration_since(*trigger).as_secs_f64().max(0.0));
+            self.metrics.record_programming_latency(now.duration_since(*trigger).as_secs_f64().max(0.0));
         }
         let (ports, endpoints) = (stats.service_ports, stats.endpoints);
         tracing::debug!(full, bytes = text.len(), ports, endpoints, ?took, "synced proxy rules");
@@ -296,7 +303,7 @@ mod tests {
         netfilter::testing::in_namespace(async || {
             let config = proxyrules::Config::new(proxyrules::Family::V4, "n");
             let metrics = daemon::metrics::Metrics::default().register(crate::metrics::Metrics::register);
-            let (metrics, health) = (metrics.of(config.family), Arc::new(ProxyHealth::new(Duration::ZERO)));
+            let (metrics, health) = (metrics.for_family(config.family), Arc::new(ProxyHealth::new(Duration::ZERO)));
             let periods = Periods { min_sync: RETRY_FIRST, flush_check: RETRY_FIRST };
             let proxier = Proxier::new(config, periods, health.clone(), metrics);
             let service_health = ServiceHealth::new(health.clone());

@@ -24,7 +24,7 @@ use crate::proxier::{Periods, Proxier};
 use crate::service_health::ServiceHealth;
 
 /// Headless Services need no rules, and Services with a `service-proxy-name` belong to another proxy.
-const SELECTOR: &str = "!service.kubernetes.io/headless,!service.kubernetes.io/service-proxy-name";
+const PROXIED_LABEL_SELECTOR: &str = "!service.kubernetes.io/headless,!service.kubernetes.io/service-proxy-name";
 
 type Proxiers = Arc<[Arc<Proxier>]>;
 
@@ -44,7 +44,7 @@ pub async fn run(config: Config, token: CancellationToken) -> anyhow::Result<()>
 
     let mut node_info = watch_node(&config, &client, &proxy_health, &token);
     let wait =
-        node_info.wait_for(|node_info| node_info.as_ref().is_some_and(|node_info| node_info.is_sufficient(&config)));
+        node_info.wait_for(|node_info| node_info.as_ref().is_some_and(|node_info| node_info.can_render_rules(&config)));
     let first = tokio::select! {
         () = token.cancelled() => return Ok(()),
         node_info = wait => node_info.context("the Node watch stopped unexpectedly")?.clone().unwrap_or_default(),
@@ -63,7 +63,7 @@ pub async fn run(config: Config, token: CancellationToken) -> anyhow::Result<()>
         tokio::spawn(async move { proxier.run(&health, token).await })
     };
     let loops: Vec<_> = proxiers.iter().map(spawn).collect();
-    follow_node(&config, node_info, capabilities, &proxiers, &token).await;
+    forward_node_changes(&config, node_info, capabilities, &proxiers, &token).await;
     for running in loops {
         running.await.context("proxy rule sync loop failed")?;
     }
@@ -73,9 +73,9 @@ pub async fn run(config: Config, token: CancellationToken) -> anyhow::Result<()>
 
 fn connect(config: &Config) -> anyhow::Result<kube::Client> {
     let Some(server) = config.master.clone() else {
-        return client::connect::connect_at(&config.kubeconfig, "", "kube-proxy");
+        return client::connect::connect_with_master(&config.kubeconfig, "", "kube-proxy");
     };
-    let mut file = client::in_cluster::unless_kubeconfig(&config.kubeconfig)?;
+    let mut file = client::in_cluster::kubeconfig_or_in_cluster(&config.kubeconfig)?;
     let is_in_cluster = config.kubeconfig.as_os_str().is_empty();
     anyhow::ensure!(!is_in_cluster || server.scheme_str() == Some("https"), "--master must use https");
     anyhow::ensure!(
@@ -83,7 +83,7 @@ fn connect(config: &Config) -> anyhow::Result<kube::Client> {
         "--master cannot be used with a kubeconfig that lists multiple API servers"
     );
     file.server = server;
-    client::connect::connect_to(file, "kube-proxy")
+    client::connect::connect_with_config(file, "kube-proxy")
 }
 
 /// Detects the features of the mode's command, and fails early if it is missing.
@@ -108,7 +108,7 @@ async fn serve(
 ) -> anyhow::Result<()> {
     if let Some(address) = config.metrics_address {
         let mode = config.mode.as_str();
-        metrics_server.page("/proxyMode", move || ("text/plain; charset=utf-8", mode.to_owned()));
+        metrics_server.add_page("/proxyMode", move || ("text/plain; charset=utf-8", mode.to_owned()));
         let listener = daemon::health::bind(address).await?;
         tokio::spawn(daemon::health::serve(listener, None, metrics_server, token.clone()));
     }
@@ -139,7 +139,7 @@ fn proxiers(
             std::fs::write(path, "1")
                 .with_context(|| format!("failed to set {path} to enable NodePorts on localhost"))?;
         }
-        Ok(Arc::new(Proxier::new(rules, periods, health.clone(), metrics.of(family))))
+        Ok(Arc::new(Proxier::new(rules, periods, health.clone(), metrics.for_family(family))))
     };
     families.into_iter().map(build).collect()
 }
@@ -157,7 +157,7 @@ fn watch_node(
         .on_change(move |change| {
             let mut node_info = NodeInfo::of(change.object());
             node_info.eligible &= !matches!(change, Change::Deleted(_));
-            health.set_eligible(node_info.eligible);
+            health.set_node_eligible(node_info.eligible);
             sender.send_if_modified(|known| known.replace(node_info.clone()) != Some(node_info));
         })
         .start(token.clone());
@@ -170,7 +170,7 @@ fn watch_services(
     external_ips: bool,
     token: &CancellationToken,
 ) -> Informer<Service> {
-    let selector = watcher::Config::default().labels(SELECTOR);
+    let selector = watcher::Config::default().labels(PROXIED_LABEL_SELECTOR);
     let trim: fn(&mut Service) = if external_ips {
         |service| service.metadata.managed_fields = None
     } else {
@@ -185,7 +185,7 @@ fn watch_services(
             let (service, deleted) = (change.object(), matches!(change, Change::Deleted(_)));
             if !deleted {
                 let ports = service.spec.as_ref().and_then(|spec| spec.ports.as_deref());
-                warn_if_ports_omitted(&service.metadata, ports, bounds::ports_of_service(service));
+                warn_if_ports_omitted(&service.metadata, ports, bounds::service_port_limit(service));
             }
             let key = ServiceKey::of(service);
             proxiers.iter().for_each(|proxier| proxier.service_changed(&key, (!deleted).then_some(service)));
@@ -194,19 +194,19 @@ fn watch_services(
 }
 
 fn watch_slices(client: &kube::Client, proxiers: Proxiers, token: &CancellationToken) -> Informer<EndpointSlice> {
-    let selector = watcher::Config::default().labels(SELECTOR);
+    let selector = watcher::Config::default().labels(PROXIED_LABEL_SELECTOR);
     Informer::builder(Api::<EndpointSlice>::all(client.clone()), selector)
         .trim(|slice| slice.metadata.managed_fields = None)
         .on_change(move |change| {
             let (slice, deleted) = (change.object(), matches!(change, Change::Deleted(_)));
-            warn_if_ports_omitted(&slice.metadata, slice.ports.as_deref(), bounds::ports_of_slice(slice));
+            warn_if_ports_omitted(&slice.metadata, slice.ports.as_deref(), bounds::slice_port_limit(slice));
             proxiers.iter().for_each(|proxier| proxier.slice_changed(slice, deleted));
         })
         .start(token.clone())
 }
 
 /// Passes changes of the Node to the proxiers, until the token is cancelled.
-async fn follow_node(
+async fn forward_node_changes(
     config: &Config,
     mut node_info: watch::Receiver<Option<NodeInfo>>,
     capabilities: Capabilities,
@@ -219,7 +219,7 @@ async fn follow_node(
             changed = node_info.changed() => if changed.is_err() { return },
         }
         let node_info = node_info.borrow_and_update().clone().unwrap_or_default();
-        for proxier in proxiers.iter().filter(|_| node_info.is_sufficient(config)) {
+        for proxier in proxiers.iter().filter(|_| node_info.can_render_rules(config)) {
             proxier.node_changed(rules_config(config, &node_info, proxier.family(), capabilities));
         }
     }

@@ -15,7 +15,7 @@ use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
 
 use crate::health::ProxyHealth;
-use crate::http::{Handler, Page, serve};
+use crate::http::{Handler, HealthResponse, serve};
 
 /// Runs one server per Service, for all of its IP families. The sync loops share it.
 pub struct ServiceHealth {
@@ -58,12 +58,12 @@ impl ServiceHealth {
     /// Replaces the health checks of one IP family.
     pub async fn sync(&self, family: Family, wanted: Vec<(ServiceKey, HealthCheckPort)>) {
         self.state.lock().await.wanted[family as usize] = wanted;
-        self.apply().await;
+        self.reconcile_servers().await;
     }
 
     /// Starts, stops and updates the servers to match the health checks. For a dual-stack Service, the family with more
     /// local endpoints is reported.
-    pub async fn apply(&self) {
+    pub async fn reconcile_servers(&self) {
         let mut state = self.state.lock().await;
         let mut both = state.wanted.concat();
         both.sort_by_key(|(_, check)| check.local_endpoints);
@@ -125,18 +125,18 @@ fn is_served(addresses: &[Option<NodePortAddresses>; 2], ip: IpAddr) -> bool {
 fn handler(proxy: Arc<ProxyHealth>, key: ServiceKey, local_endpoints: Arc<AtomicUsize>) -> Handler {
     Arc::new(move |_path| {
         let healthy = proxy.is_healthy(Timestamp::now());
-        Some(page(&key, local_endpoints.load(Ordering::Relaxed), healthy))
+        Some(health_response(&key, local_endpoints.load(Ordering::Relaxed), healthy))
     })
 }
 
-fn page(key: &ServiceKey, local_endpoints: usize, healthy: bool) -> Page {
+fn health_response(key: &ServiceKey, local_endpoints: usize, healthy: bool) -> HealthResponse {
     let ok = local_endpoints > 0 && healthy;
     let body = serde_json::json!({
         "service": {"namespace": key.namespace, "name": key.name},
         "localEndpoints": local_endpoints,
         "serviceProxyHealthy": healthy,
     });
-    Page {
+    HealthResponse {
         status: if ok { StatusCode::OK } else { StatusCode::SERVICE_UNAVAILABLE },
         headers: vec![("X-Load-Balancing-Endpoint-Weight", local_endpoints.to_string())],
         body: body.to_string(),
@@ -160,7 +160,7 @@ mod tests {
     #[test]
     fn only_a_healthy_node_with_endpoints_takes_traffic() {
         let check = |endpoints, healthy, expected: u16| {
-            let page = page(&ServiceKey::new("ns", "svc"), endpoints, healthy);
+            let page = health_response(&ServiceKey::new("ns", "svc"), endpoints, healthy);
             assert_eq!(page.status.as_u16(), expected, "{}", page.body);
         };
         check(2, true, 200);

@@ -10,7 +10,7 @@ use crate::rules::{RuleSet, Table};
 const CANARY_CHAIN: &str = "KUBE-PROXY-CANARY";
 
 /// The text that each chain's listing must contain. This detects `iptables -F`, which empties chains but keeps them.
-pub type Canaries = BTreeMap<(Table, &'static str), Vec<&'static str>>;
+pub type FlushCanaries = BTreeMap<(Table, &'static str), Vec<&'static str>>;
 
 pub(crate) const SERVICES: &str = "KUBE-SERVICES";
 pub(crate) const EXTERNAL_SERVICES: &str = "KUBE-EXTERNAL-SERVICES";
@@ -25,7 +25,7 @@ const FIREWALL: &str = "KUBE-FIREWALL";
 const CHAINS: [&str; 9] =
     [SERVICES, EXTERNAL_SERVICES, NODE_PORTS, PROXY_FIREWALL, MARK_MASQ, POSTROUTING, FORWARD, FIREWALL, CANARY_CHAIN];
 
-const NEW: &str = "-m conntrack --ctstate NEW ";
+const MATCH_NEW_CONNECTIONS: &str = "-m conntrack --ctstate NEW ";
 
 /// A jump from a built-in chain.
 #[derive(Debug, Clone, Copy)]
@@ -61,15 +61,15 @@ const EXTERNAL_PORTALS_COMMENT: &str = "kubernetes externally-visible service po
 const LB_FIREWALL: &str = "kubernetes load balancer firewall";
 
 const JUMPS: [Jump; 12] = [
-    Jump::new(Table::Filter, "INPUT", EXTERNAL_SERVICES, NEW, EXTERNAL_PORTALS_COMMENT),
-    Jump::new(Table::Filter, "FORWARD", EXTERNAL_SERVICES, NEW, EXTERNAL_PORTALS_COMMENT),
+    Jump::new(Table::Filter, "INPUT", EXTERNAL_SERVICES, MATCH_NEW_CONNECTIONS, EXTERNAL_PORTALS_COMMENT),
+    Jump::new(Table::Filter, "FORWARD", EXTERNAL_SERVICES, MATCH_NEW_CONNECTIONS, EXTERNAL_PORTALS_COMMENT),
     Jump::new(Table::Filter, "INPUT", NODE_PORTS, "", "kubernetes health check service ports"),
-    Jump::new(Table::Filter, "FORWARD", SERVICES, NEW, PORTALS_COMMENT),
-    Jump::new(Table::Filter, "OUTPUT", SERVICES, NEW, PORTALS_COMMENT),
+    Jump::new(Table::Filter, "FORWARD", SERVICES, MATCH_NEW_CONNECTIONS, PORTALS_COMMENT),
+    Jump::new(Table::Filter, "OUTPUT", SERVICES, MATCH_NEW_CONNECTIONS, PORTALS_COMMENT),
     Jump::new(Table::Filter, "FORWARD", FORWARD, "", "kubernetes forwarding rules"),
-    Jump::new(Table::Filter, "INPUT", PROXY_FIREWALL, NEW, LB_FIREWALL),
-    Jump::new(Table::Filter, "OUTPUT", PROXY_FIREWALL, NEW, LB_FIREWALL),
-    Jump::new(Table::Filter, "FORWARD", PROXY_FIREWALL, NEW, LB_FIREWALL),
+    Jump::new(Table::Filter, "INPUT", PROXY_FIREWALL, MATCH_NEW_CONNECTIONS, LB_FIREWALL),
+    Jump::new(Table::Filter, "OUTPUT", PROXY_FIREWALL, MATCH_NEW_CONNECTIONS, LB_FIREWALL),
+    Jump::new(Table::Filter, "FORWARD", PROXY_FIREWALL, MATCH_NEW_CONNECTIONS, LB_FIREWALL),
     Jump::new(Table::Nat, "OUTPUT", SERVICES, "", PORTALS_COMMENT),
     Jump::new(Table::Nat, "PREROUTING", SERVICES, "", PORTALS_COMMENT),
     Jump::new(Table::Nat, "POSTROUTING", POSTROUTING, "", "kubernetes postrouting rules"),
@@ -91,8 +91,8 @@ pub(crate) fn is_base_chain(name: &str) -> bool {
 
 /// Returns the checks for flushed rules: every jump into our chains, and one rule in each shared chain that is not
 /// meant to be empty.
-pub(crate) fn canaries(config: &Config, rules: &RuleSet) -> Canaries {
-    let mut canaries = Canaries::from([((Table::Mangle, CANARY_CHAIN), vec![CANARY_CHAIN])]);
+pub(crate) fn canaries(config: &Config, rules: &RuleSet) -> FlushCanaries {
+    let mut canaries = FlushCanaries::from([((Table::Mangle, CANARY_CHAIN), vec![CANARY_CHAIN])]);
     for jump in jumps(config) {
         canaries.entry((jump.table, jump.from)).or_default().push(jump.to);
     }
@@ -109,8 +109,8 @@ pub(crate) fn render(config: &Config, rules: &mut RuleSet) {
         rules.set(table, CANARY_CHAIN, String::new());
     }
     rules.set(Table::Nat, POSTROUTING, postrouting(config));
-    rules.set(Table::Nat, MARK_MASQ, format!("-A {MARK_MASQ} -j MARK --or-mark {}\n", config.mark()));
-    rules.set(Table::Filter, FORWARD, forward(config));
+    rules.set(Table::Nat, MARK_MASQ, format!("-A {MARK_MASQ} -j MARK --or-mark {}\n", config.masquerade_mark()));
+    rules.set(Table::Filter, FORWARD, forward_rules(config));
     if config.serves_localhost() {
         rules.set(Table::Filter, FIREWALL, localnet_firewall());
     }
@@ -118,7 +118,7 @@ pub(crate) fn render(config: &Config, rules: &mut RuleSet) {
 
 /// The mark is cleared, so that a packet which passes POSTROUTING twice, as in a tunnel, is masqueraded only once.
 fn postrouting(config: &Config) -> String {
-    let mark = config.mark();
+    let mark = config.masquerade_mark();
     let random = if config.random_fully { " --random-fully" } else { "" };
     format!(
         "-A {POSTROUTING} -m mark ! --mark {mark}/{mark} -j RETURN\n\
@@ -128,8 +128,8 @@ fn postrouting(config: &Config) -> String {
 }
 
 /// INVALID packets are dropped, because they would not be translated and would make the client reset its connection.
-fn forward(config: &Config) -> String {
-    let mark = config.mark();
+fn forward_rules(config: &Config) -> String {
+    let mark = config.masquerade_mark();
     let invalid = format!("-A {FORWARD} -m conntrack --ctstate INVALID -j DROP\n");
     let invalid = if config.conntrack_tcp_be_liberal { String::new() } else { invalid };
     format!(
@@ -157,7 +157,7 @@ pub(crate) fn node_port_jumps(config: &Config) -> String {
         NodePortAddresses::All => jump(&format!("-m addrtype --dst-type LOCAL ! -d {}", config.family.loopback())),
         NodePortAddresses::Only(ips) => ips
             .iter()
-            .filter(|ip| config.family.holds(**ip) && (!ip.is_loopback() || config.serves_localhost()))
+            .filter(|ip| config.family.contains(**ip) && (!ip.is_loopback() || config.serves_localhost()))
             .map(|ip| jump(&format!("-d {ip}")))
             .collect(),
     }

@@ -9,14 +9,14 @@ use crate::config::{Config, Family};
 
 pub(crate) const CLUSTER_IPS: &str = "KUBE-SVC-IPS";
 pub(crate) const COUNT: u8 = 128;
-const MASK: u8 = COUNT - 1;
+const BUCKET_MASK: u8 = COUNT - 1;
 
-pub(crate) fn of(ip: IpAddr) -> u8 {
+pub(crate) fn bucket_of(ip: IpAddr) -> u8 {
     let last = match ip {
         IpAddr::V4(ip) => ip.octets()[3],
         IpAddr::V6(ip) => ip.octets()[15],
     };
-    last & MASK
+    last & BUCKET_MASK
 }
 
 pub(crate) fn chain(bucket: u8) -> String {
@@ -26,9 +26,9 @@ pub(crate) fn chain(bucket: u8) -> String {
 /// Returns the body of [`CLUSTER_IPS`]. Its first rule toggles the masquerade mark for all Services, and its last rule
 /// toggles it back for packets that matched no Service. As a result, a packet for a cluster IP that was already marked
 /// is not masqueraded.
-pub(crate) fn dispatch(config: &Config) -> String {
-    let flip = |matches| format!("-A {CLUSTER_IPS}{matches} -j MARK --xor-mark {}\n", config.mark());
-    let flip = config.if_masqueraded().map(flip).unwrap_or_default();
+pub(crate) fn dispatch_rules(config: &Config) -> String {
+    let flip = |matches| format!("-A {CLUSTER_IPS}{matches} -j MARK --xor-mark {}\n", config.masquerade_mark());
+    let flip = config.masquerade_match().map(flip).unwrap_or_default();
     let jumps = String::from_iter((0..COUNT).map(|bucket| jump(CLUSTER_IPS, bucket, config.family)));
     format!("{flip}{jumps}{flip}")
 }
@@ -39,5 +39,5 @@ pub(crate) fn jump(from: &str, bucket: u8, family: Family) -> String {
         Family::V4 => IpAddr::from(Ipv4Addr::from_bits(last.into())),
         Family::V6 => IpAddr::from(Ipv6Addr::from_bits(last.into())),
     };
-    format!("-A {from} -d {}/{} -j {}\n", address(bucket), address(MASK), chain(bucket))
+    format!("-A {from} -d {}/{} -j {}\n", address(bucket), address(BUCKET_MASK), chain(bucket))
 }

@@ -35,7 +35,7 @@ impl Family {
         if ip.is_ipv4() { Self::V4 } else { Self::V6 }
     }
 
-    pub fn holds(self, ip: IpAddr) -> bool {
+    pub fn contains(self, ip: IpAddr) -> bool {
         Self::of(ip) == self
     }
 
@@ -76,7 +76,7 @@ pub enum LocalDetector {
 
 impl LocalDetector {
     /// Returns the iptables match for traffic from a pod, or `None` if that cannot be recognized.
-    pub(crate) fn if_local(&self) -> Option<String> {
+    pub(crate) fn pod_traffic_match(&self) -> Option<String> {
         match self {
             Self::Unknown => None,
             Self::Cidr(net) => Some(format!("-s {net}")),
@@ -94,8 +94,8 @@ impl LocalDetector {
     }
 
     /// Returns the iptables match for traffic that is not from a pod, or `None` if that cannot be recognized.
-    pub(crate) fn if_not_local(&self) -> Option<String> {
-        self.if_local().map(|matches| format!("! {matches}"))
+    pub(crate) fn non_pod_traffic_match(&self) -> Option<String> {
+        self.pod_traffic_match().map(|matches| format!("! {matches}"))
     }
 }
 
@@ -154,17 +154,17 @@ impl Config {
     }
 
     /// Returns the masquerade mark in hex, such as `0x4000`.
-    pub(crate) fn mark(&self) -> String {
+    pub(crate) fn masquerade_mark(&self) -> String {
         format!("{:#x}", 1u32 << (self.masquerade_bit & 31))
     }
 
     /// Returns the match, with a leading space, for packets to a cluster IP that are masqueraded, or `None` if none
     /// are. Replies from another node could not be routed back to a source that is not a pod.
-    pub(crate) fn if_masqueraded(&self) -> Option<String> {
+    pub(crate) fn masquerade_match(&self) -> Option<String> {
         if self.masquerade_all {
             return Some(String::new());
         }
-        self.local_detector.if_not_local().map(|matches| format!(" {matches}"))
+        self.local_detector.non_pod_traffic_match().map(|matches| format!(" {matches}"))
     }
 
     /// Returns whether node ports are reachable on loopback. That is possible only with IPv4, and as upstream, the

@@ -74,13 +74,13 @@ pub(crate) fn stale_flows(before: &[UdpPort], after: &[UdpPort], stale: &mut BTr
 }
 
 /// Decides which conntrack entries are stale, given the rules of one sync.
-pub struct FlowFilter {
+pub struct StaleFlowFilter {
     endpoints: HashMap<Frontend, BTreeSet<SocketAddr>>,
     node_ips: BTreeSet<IpAddr>,
     reported: BTreeSet<StaleFlow>,
 }
 
-impl FlowFilter {
+impl StaleFlowFilter {
     pub(crate) fn new<'a>(
         ports: impl Iterator<Item = &'a UdpPort>,
         node_ips: BTreeSet<IpAddr>,
@@ -91,7 +91,7 @@ impl FlowFilter {
 
     /// Adds the frontends of an earlier process's rules. Those that no longer exist count as having no endpoints.
     #[must_use]
-    pub fn with_inherited(mut self, frontends: &BTreeSet<Frontend>) -> Self {
+    pub fn with_old_frontends(mut self, frontends: &BTreeSet<Frontend>) -> Self {
         for frontend in frontends {
             self.endpoints.entry(*frontend).or_default();
         }

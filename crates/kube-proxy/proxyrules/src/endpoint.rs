@@ -55,7 +55,7 @@ pub(crate) fn endpoints_of(slice: &EndpointSlice, family: Family, node_name: &st
     if slice.address_type != family.address_type() {
         return by_port;
     }
-    for port in slice.ports.iter().flatten().take(crate::bounds::ports_of_slice(slice)) {
+    for port in slice.ports.iter().flatten().take(crate::bounds::slice_port_limit(slice)) {
         let Some((key, number)) = port_key(port) else { continue };
         let endpoints = slice.endpoints.iter().flatten().filter_map(|ep| endpoint(ep, number, family, node_name));
         by_port.entry(key).or_default().extend(endpoints);
@@ -72,7 +72,7 @@ fn port_key(port: &EndpointPort) -> Option<((String, Protocol), u16)> {
 /// Only the first address counts: an endpoint's addresses are interchangeable by definition of the API.
 fn endpoint(endpoint: &ApiEndpoint, port: u16, family: Family, node_name: &str) -> Option<Endpoint> {
     let ip: IpAddr = endpoint.addresses.first()?.parse().ok()?;
-    if !family.holds(ip) {
+    if !family.contains(ip) {
         return None;
     }
     let conditions = endpoint.conditions.as_ref();

@@ -6,17 +6,17 @@ use crate::base;
 use crate::buckets::{self, CLUSTER_IPS};
 use crate::config::Config;
 use crate::names::{ServiceKey, is_service_chain};
-use crate::observed::Observed;
-use crate::render::{Fragments, render};
-use crate::rules::{Change, RuleSet, Table};
+use crate::observed::ObservedChains;
+use crate::render::{ServiceRules, render};
+use crate::rules::{RuleSet, RuleSetChange, Table};
 use crate::topology::ResolvedPort;
 
 #[derive(Debug, Default)]
 pub(crate) struct Iptables {
     pub rules: RuleSet,
-    fragments: BTreeMap<ServiceKey, Fragments>,
+    fragments: BTreeMap<ServiceKey, ServiceRules>,
     changed_chains: BTreeSet<(Table, String)>,
-    shared_changed: [bool; SHARED.len()],
+    shared_changed: [bool; SHARED_CHAINS.len()],
     compact: bool,
     changed_buckets: BTreeSet<(Table, u8)>,
 }
@@ -29,16 +29,16 @@ impl Iptables {
         }
         self.shared_changed.fill(true);
         self.changed_buckets.extend((0..buckets::COUNT).map(|bucket| (Table::Nat, bucket)));
-        self.put(Table::Nat, CLUSTER_IPS.to_owned(), compact.then(|| buckets::dispatch(config)));
+        self.set_chain(Table::Nat, CLUSTER_IPS.to_owned(), compact.then(|| buckets::dispatch_rules(config)));
         true
     }
 
     /// Replaces the ports of a Service. `ports` is empty if it was deleted.
-    pub fn replace(&mut self, key: &ServiceKey, ports: &[ResolvedPort<'_>], config: &Config) {
-        let mut new = Fragments::default();
+    pub fn replace_service(&mut self, key: &ServiceKey, ports: &[ResolvedPort<'_>], config: &Config) {
+        let mut new = ServiceRules::default();
         ports.iter().for_each(|port| render(port, config, self.compact, &mut new));
         let old = self.fragments.remove(key).unwrap_or_default();
-        for (changed, shared) in self.shared_changed.iter_mut().zip(&SHARED) {
+        for (changed, shared) in self.shared_changed.iter_mut().zip(&SHARED_CHAINS) {
             *changed |= (shared.part)(&old) != (shared.part)(&new);
         }
         if old.buckets().ne(new.buckets()) {
@@ -51,15 +51,15 @@ impl Iptables {
     }
 
     /// Writes only the chains that changed.
-    pub fn changes(&mut self, config: &Config) -> Option<String> {
-        self.fill_buckets(config);
+    pub fn partial_sync(&mut self, config: &Config) -> Option<String> {
+        self.update_bucket_chains(config);
         let changed = std::mem::take(&mut self.shared_changed);
-        for (_, shared) in changed.iter().zip(&SHARED).filter(|(changed, _)| **changed) {
+        for (_, shared) in changed.iter().zip(&SHARED_CHAINS).filter(|(changed, _)| **changed) {
             self.rules.set(shared.table, shared.chain, self.shared_body(shared, config));
             self.changed_chains.insert((shared.table, shared.chain.to_owned()));
         }
         let changed_chains = std::mem::take(&mut self.changed_chains);
-        let mut change = Change::default();
+        let mut change = RuleSetChange::default();
         for (table, chain) in &changed_chains {
             match self.rules.get(*table, chain) {
                 Some(body) => change.write(*table, chain, body),
@@ -70,16 +70,16 @@ impl Iptables {
     }
 
     /// Writes every chain, puts back the jumps that are missing, and deletes chains of ports that no longer exist.
-    pub fn full_sync(&mut self, config: &Config, observed: &Observed) -> String {
-        self.fill_buckets(config);
-        self.put(Table::Nat, CLUSTER_IPS.to_owned(), self.compact.then(|| buckets::dispatch(config)));
+    pub fn full_sync(&mut self, config: &Config, observed: &ObservedChains) -> String {
+        self.update_bucket_chains(config);
+        self.set_chain(Table::Nat, CLUSTER_IPS.to_owned(), self.compact.then(|| buckets::dispatch_rules(config)));
         self.changed_chains.clear();
         self.shared_changed = Default::default();
         base::render(config, &mut self.rules);
-        for shared in &SHARED {
+        for shared in &SHARED_CHAINS {
             self.rules.set(shared.table, shared.chain, self.shared_body(shared, config));
         }
-        let mut change = Change::whole();
+        let mut change = RuleSetChange::for_full_sync();
         for (table, chain) in self.rules.chains() {
             change.write(table, chain, self.rules.get(table, chain).unwrap_or_default());
         }
@@ -90,31 +90,31 @@ impl Iptables {
         }
         for jump in base::jumps(config) {
             if !observed.jumps.contains(&(jump.table, jump.from.to_owned(), jump.to.to_owned())) {
-                change.line(jump.table, jump.insert_line());
+                change.add_line(jump.table, jump.insert_line());
             }
         }
         change.to_text()
     }
 
-    fn replace_chains(&mut self, old: &Fragments, new: &Fragments) {
+    fn replace_chains(&mut self, old: &ServiceRules, new: &ServiceRules) {
         let kept = BTreeSet::from_iter(new.chains.iter().map(|(chain, _)| chain));
         for (chain, _) in &old.chains {
             if !kept.contains(chain) {
-                self.put(Table::Nat, chain.clone(), None);
+                self.set_chain(Table::Nat, chain.clone(), None);
             }
         }
         for (chain, body) in &new.chains {
-            self.put(Table::Nat, chain.clone(), Some(body.clone()));
+            self.set_chain(Table::Nat, chain.clone(), Some(body.clone()));
         }
     }
 
-    fn fill_buckets(&mut self, config: &Config) {
+    fn update_bucket_chains(&mut self, config: &Config) {
         let changed = std::mem::take(&mut self.changed_buckets);
         if changed.is_empty() {
             return;
         }
         let mut bodies = BTreeMap::from_iter(changed.into_iter().map(|bucket| (bucket, String::new())));
-        for (bucket, lines) in self.fragments.values().flat_map(Fragments::buckets) {
+        for (bucket, lines) in self.fragments.values().flat_map(ServiceRules::buckets) {
             if let Some(body) = bodies.get_mut(&bucket) {
                 body.push_str(lines);
             }
@@ -122,13 +122,13 @@ impl Iptables {
         for ((table, bucket), body) in bodies {
             // Most Services have endpoints, so the filter table has only the buckets in use.
             let is_needed = self.compact && (table == Table::Nat || !body.is_empty());
-            self.put(table, buckets::chain(bucket), is_needed.then_some(body));
+            self.set_chain(table, buckets::chain(bucket), is_needed.then_some(body));
         }
-        self.put(Table::Filter, base::SERVICES.to_owned(), Some(self.shared_body(&FILTER_SERVICES, config)));
+        self.set_chain(Table::Filter, base::SERVICES.to_owned(), Some(self.shared_body(&FILTER_SERVICES, config)));
     }
 
     /// Sets a chain, or deletes it if there is no body.
-    fn put(&mut self, table: Table, chain: String, body: Option<String>) {
+    fn set_chain(&mut self, table: Table, chain: String, body: Option<String>) {
         let has_changed = match body {
             Some(body) => self.rules.set(table, &chain, body),
             None => self.rules.remove(table, &chain),
@@ -158,12 +158,12 @@ impl Iptables {
 struct SharedChain {
     table: Table,
     chain: &'static str,
-    part: fn(&Fragments) -> &str,
+    part: fn(&ServiceRules) -> &str,
 }
 
 const FILTER_SERVICES: SharedChain =
     SharedChain { table: Table::Filter, chain: base::SERVICES, part: |f| &f.filter_services };
-const SHARED: [SharedChain; 6] = [
+const SHARED_CHAINS: [SharedChain; 6] = [
     SharedChain { table: Table::Nat, chain: base::SERVICES, part: |f| &f.nat_services },
     SharedChain { table: Table::Nat, chain: base::NODE_PORTS, part: |f| &f.nat_node_ports },
     FILTER_SERVICES,

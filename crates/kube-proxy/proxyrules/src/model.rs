@@ -8,23 +8,23 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 use k8s_openapi::api::core::v1::Service;
 use k8s_openapi::api::discovery::v1::EndpointSlice;
 
-use crate::base::{Canaries, canaries};
+use crate::base::{FlushCanaries, canaries};
 use crate::config::{Config, Mode};
-use crate::conntrack::{FlowFilter, StaleFlow, UdpPort, stale_flows};
+use crate::conntrack::{StaleFlow, StaleFlowFilter, UdpPort, stale_flows};
 use crate::endpoint::{Endpoint, SliceEndpoints, SliceKey, endpoints_of, merge, service_of};
 use crate::iptables::Iptables;
 use crate::names::ServiceKey;
 use crate::nftables::Nftables;
-use crate::observed::Observed;
+use crate::observed::ObservedChains;
 use crate::rules::RuleSet;
 use crate::service::{ServicePort, ports_of};
-use crate::sync::Sync;
-use crate::topology::{Categorized, ResolvedPort, categorize};
+use crate::sync::SyncCommands;
+use crate::topology::{CategorizedEndpoints, ResolvedPort, categorize};
 
 /// A check for flushed rules that does not read all of them.
 #[derive(Debug)]
-pub enum Probe {
-    Iptables(Canaries),
+pub enum FlushCheck {
+    Iptables(FlushCanaries),
     /// Input for `nft --check`.
     Nftables(String),
 }
@@ -51,7 +51,7 @@ pub struct Model {
     slices: HashMap<SliceKey, (ServiceKey, SliceEndpoints)>,
     slices_of: HashMap<ServiceKey, BTreeSet<SliceKey>>,
     dirty: BTreeSet<ServiceKey>,
-    rendered: BTreeMap<ServiceKey, Rendered>,
+    rendered: BTreeMap<ServiceKey, RenderedService>,
     rules: Rules,
 }
 
@@ -61,7 +61,7 @@ enum Rules {
 }
 
 #[derive(Debug, Default, Clone, PartialEq, Eq)]
-struct Rendered {
+struct RenderedService {
     udp: Vec<UdpPort>,
     health_check: Option<HealthCheckPort>,
     stats: Stats,
@@ -147,11 +147,13 @@ impl Model {
     }
 
     /// Writes only what changed since the last sync. The first one must be a [`Model::full_sync`].
-    pub fn sync(&mut self) -> Sync {
-        let stale_flows = self.update();
+    pub fn sync(&mut self) -> SyncCommands {
+        let stale_flows = self.render_dirty_services();
         match &mut self.rules {
-            Rules::Iptables(rules) => Sync { prepare: None, restore: rules.changes(&self.config), stale_flows },
-            Rules::Nftables(rules) => Sync { stale_flows, ..rules.changes(&self.config) },
+            Rules::Iptables(rules) => {
+                SyncCommands { prepare: None, restore: rules.partial_sync(&self.config), stale_flows }
+            }
+            Rules::Nftables(rules) => SyncCommands { stale_flows, ..rules.partial_sync(&self.config) },
         }
     }
 
@@ -159,29 +161,31 @@ impl Model {
     ///
     /// It reports only flows to endpoints that are known to be gone, because a port that is new to the model may have
     /// valid flows. [`Model::flow_filter`] finds the rest.
-    pub fn full_sync(&mut self, observed: &Observed) -> Sync {
-        let mut stale_flows = self.update();
+    pub fn full_sync(&mut self, observed: &ObservedChains) -> SyncCommands {
+        let mut stale_flows = self.render_dirty_services();
         stale_flows.retain(|flow| flow.endpoint.is_some());
         match &mut self.rules {
             Rules::Iptables(rules) => {
-                Sync { prepare: None, restore: Some(rules.full_sync(&self.config, observed)), stale_flows }
+                SyncCommands { prepare: None, restore: Some(rules.full_sync(&self.config, observed)), stale_flows }
             }
-            Rules::Nftables(rules) => Sync { stale_flows, ..rules.full_sync(&self.config, &observed.nft_chains) },
+            Rules::Nftables(rules) => {
+                SyncCommands { stale_flows, ..rules.full_sync(&self.config, &observed.nft_chains) }
+            }
         }
     }
 
     /// Returns a filter for stale conntrack entries, from the rules of the last sync and the flows that syncs have
     /// reported (`reported`) since the last cleanup.
-    pub fn flow_filter(&self, reported: BTreeSet<StaleFlow>) -> FlowFilter {
+    pub fn flow_filter(&self, reported: BTreeSet<StaleFlow>) -> StaleFlowFilter {
         let ports = self.rendered.values().flat_map(|rendered| &rendered.udp);
-        FlowFilter::new(ports, self.config.node_ips.clone(), reported)
+        StaleFlowFilter::new(ports, self.config.node_ips.clone(), reported)
     }
 
     /// Returns the check for flushed rules, for the rules of the last sync.
-    pub fn probe(&self) -> Probe {
+    pub fn flush_check(&self) -> FlushCheck {
         match &self.rules {
-            Rules::Iptables(iptables) => Probe::Iptables(canaries(&self.config, &iptables.rules)),
-            Rules::Nftables(nftables) => Probe::Nftables(nftables.probe(&self.config)),
+            Rules::Iptables(iptables) => FlushCheck::Iptables(canaries(&self.config, &iptables.rules)),
+            Rules::Nftables(nftables) => FlushCheck::Nftables(nftables.flush_check(&self.config)),
         }
     }
 
@@ -203,8 +207,8 @@ impl Model {
     }
 
     /// Renders the dirty Services into `rules`.
-    fn update(&mut self) -> Vec<StaleFlow> {
-        let is_large = self.is_large();
+    fn render_dirty_services(&mut self) -> Vec<StaleFlow> {
+        let is_large = self.needs_compact_layout();
         if let Rules::Iptables(rules) = &mut self.rules
             && rules.set_compact(is_large, &self.config)
         {
@@ -222,15 +226,15 @@ impl Model {
         stale.into_iter().collect()
     }
 
-    fn is_large(&self) -> bool {
+    fn needs_compact_layout(&self) -> bool {
         let endpoints = self.slices.values().flat_map(|(_, ports)| ports.values().flatten()).map(drop);
         self.services.values().flatten().map(drop).chain(endpoints).nth(self.config.compact_above).is_some()
     }
 
-    fn render_service(&mut self, key: &ServiceKey) -> Rendered {
+    fn render_service(&mut self, key: &ServiceKey) -> RenderedService {
         let ports = self.services.get(key).map_or(&[][..], Vec::as_slice);
         let endpoints: Vec<_> = ports.iter().map(|port| self.endpoints(port)).collect();
-        let mut rendered = Rendered::default();
+        let mut rendered = RenderedService::default();
         let ready_here = endpoints.iter().flatten().filter(|it| it.local && it.ready).map(|it| it.address.ip());
         let mut resolved = Vec::new();
         for (service, endpoints) in ports.iter().zip(&endpoints) {
@@ -246,8 +250,8 @@ impl Model {
             resolved.push(ResolvedPort { service, used, health_check_node_port });
         }
         match &mut self.rules {
-            Rules::Iptables(rules) => rules.replace(key, &resolved, &self.config),
-            Rules::Nftables(rules) => rules.replace(key, &resolved, &self.config),
+            Rules::Iptables(rules) => rules.replace_service(key, &resolved, &self.config),
+            Rules::Nftables(rules) => rules.replace_service(key, &resolved, &self.config),
         }
         rendered
     }
@@ -268,7 +272,7 @@ impl Stats {
         self
     }
 
-    fn count(&mut self, port: &ServicePort, used: &Categorized<'_>, endpoints: &[Endpoint]) {
+    fn count(&mut self, port: &ServicePort, used: &CategorizedEndpoints<'_>, endpoints: &[Endpoint]) {
         let unserved = used.any && used.local.is_empty();
         self.service_ports += 1;
         self.endpoints += endpoints.len();

@@ -6,10 +6,10 @@ use crate::base::is_base_chain;
 use crate::config::Family;
 use crate::conntrack::Frontend;
 use crate::names::is_service_chain;
-use crate::rules::{Change, Table};
+use crate::rules::{RuleSetChange, Table};
 
 #[derive(Debug, Default, Clone, PartialEq, Eq)]
-pub struct Observed {
+pub struct ObservedChains {
     pub(crate) chains: BTreeSet<(Table, String)>,
     /// The table, source chain and target chain of each jump.
     pub(crate) jumps: BTreeSet<(Table, String, String)>,
@@ -17,7 +17,7 @@ pub struct Observed {
     pub(crate) nft_chains: BTreeSet<String>,
 }
 
-impl Observed {
+impl ObservedChains {
     /// Reads the output of `iptables-save` for all tables.
     pub fn parse(save: &str) -> Self {
         let mut observed = Self::default();
@@ -61,13 +61,13 @@ pub fn nftables_udp_frontends(listing: &str) -> BTreeSet<Frontend> {
 
 /// The restore input that removes every rule and chain of kube-proxy and nothing else.
 pub fn cleanup(save: &str) -> String {
-    let mut change = Change::whole();
+    let mut change = RuleSetChange::for_full_sync();
     for (table, line) in lines(save) {
         if let Some(chain) = chain_of(line).filter(|chain| is_ours(chain)) {
             change.delete(table, chain);
         }
         if jump_of(line).is_some() {
-            change.line(table, line.replacen("-A ", "-D ", 1));
+            change.add_line(table, line.replacen("-A ", "-D ", 1));
         }
     }
     change.to_text()

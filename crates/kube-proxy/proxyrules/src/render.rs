@@ -21,7 +21,7 @@ use crate::topology::ResolvedPort;
 
 /// The rules of one Service: its lines in the chains that all Services share, and its own chains.
 #[derive(Debug, Default, Clone, PartialEq, Eq)]
-pub(crate) struct Fragments {
+pub(crate) struct ServiceRules {
     pub nat_services: String,
     /// In the compact layout, the number of the cluster IP's bucket chain, and this Service's rules in it.
     pub bucket: Option<(u8, String)>,
@@ -36,7 +36,7 @@ pub(crate) struct Fragments {
     pub chains: Vec<(String, String)>,
 }
 
-impl Fragments {
+impl ServiceRules {
     /// The Service's bucket in each table, with its lines.
     pub fn buckets(&self) -> impl Iterator<Item = ((Table, u8), &str)> {
         let tables = [(Table::Nat, &self.bucket), (Table::Filter, &self.filter_bucket)].into_iter();
@@ -45,9 +45,9 @@ impl Fragments {
 }
 
 /// Appends the rules of a service port to `out`.
-pub(crate) fn render(resolved: &ResolvedPort<'_>, config: &Config, compact: bool, out: &mut Fragments) {
+pub(crate) fn render(resolved: &ResolvedPort<'_>, config: &Config, compact: bool, out: &mut ServiceRules) {
     let ResolvedPort { service, used, health_check_node_port } = resolved;
-    let port = Port::new(resolved, config, compact);
+    let port = PortRenderer::new(resolved, config, compact);
     port.health_check(*health_check_node_port, out);
     port.cluster_ip(out);
     port.external_ips(out);
@@ -60,7 +60,7 @@ pub(crate) fn render(resolved: &ResolvedPort<'_>, config: &Config, compact: bool
 }
 
 /// A service port with everything the rules derive from it.
-struct Port<'a> {
+struct PortRenderer<'a> {
     service: &'a ServicePort,
     config: &'a Config,
     compact: bool,
@@ -72,7 +72,7 @@ struct Port<'a> {
     source_ranges_apply: bool,
 }
 
-impl<'a> Port<'a> {
+impl<'a> PortRenderer<'a> {
     fn new(ResolvedPort { service, used, .. }: &ResolvedPort<'a>, config: &'a Config, compact: bool) -> Self {
         let name = service.name.to_string();
         let by_policy = |local: bool| !used.of_policy(local).is_empty();
@@ -112,49 +112,49 @@ impl<'a> Port<'a> {
 
     /// If other nodes have endpoints, traffic is dropped instead of rejected, so that a client or load balancer tries
     /// there.
-    fn refusal_target(&self) -> &'static str {
+    fn no_endpoints_target(&self) -> &'static str {
         if self.has_any { "DROP" } else { "REJECT" }
     }
 
     /// Appends the rule for traffic that `matches` and has no endpoint under its policy.
-    fn refuse(&self, body: &mut String, chain: &str, matches: &str) {
+    fn add_no_endpoints_rule(&self, body: &mut String, chain: &str, matches: &str) {
         let endpoints = if self.has_any { "local endpoints" } else { "endpoints" };
         let comment = format!("{} has no {endpoints}", self.name);
-        commented(body, chain, &comment, format_args!("{matches} -j {}", self.refusal_target()));
+        commented(body, chain, &comment, format_args!("{matches} -j {}", self.no_endpoints_target()));
     }
 
-    fn health_check(&self, port: u16, out: &mut Fragments) {
+    fn health_check(&self, port: u16, out: &mut ServiceRules) {
         if port != 0 {
             let (body, comment) = (&mut out.filter_node_ports, format!("{} health check node port", self.name));
             commented(body, NODE_PORTS, &comment, format_args!("-m tcp -p tcp --dport {port} -j ACCEPT"));
         }
     }
 
-    fn cluster_ip(&self, out: &mut Fragments) {
+    fn cluster_ip(&self, out: &mut ServiceRules) {
         let destination = self.destination(self.service.cluster_ip);
         if self.compact {
             let (bucket, target) = if self.has_internal {
                 (&mut out.bucket, self.internal_chain())
             } else {
-                (&mut out.filter_bucket, self.refusal_target())
+                (&mut out.filter_bucket, self.no_endpoints_target())
             };
-            let (bucket, lines) = bucket.get_or_insert((buckets::of(self.service.cluster_ip), String::new()));
-            line(lines, format_args!("-A {} {destination} -j {target}", buckets::chain(*bucket)));
+            let (bucket, lines) = bucket.get_or_insert((buckets::bucket_of(self.service.cluster_ip), String::new()));
+            append_rule(lines, format_args!("-A {} {destination} -j {target}", buckets::chain(*bucket)));
         } else if self.has_internal {
             let (comment, chain) = (format!("{} cluster IP", self.name), self.internal_chain());
             commented(&mut out.nat_services, SERVICES, &comment, format_args!("{destination} -j {chain}"));
         } else {
-            self.refuse(&mut out.filter_services, SERVICES, &destination);
+            self.add_no_endpoints_rule(&mut out.filter_services, SERVICES, &destination);
         }
     }
 
-    fn external_ips(&self, out: &mut Fragments) {
+    fn external_ips(&self, out: &mut ServiceRules) {
         for ip in &self.service.external_ips {
             self.external_address(*ip, "external IP", &self.chains.external, out);
         }
     }
 
-    fn load_balancer_ips(&self, out: &mut Fragments) {
+    fn load_balancer_ips(&self, out: &mut ServiceRules) {
         let chain = if self.source_ranges_apply { &self.chains.firewall } else { &self.chains.external };
         for ip in &self.service.load_balancer_ips {
             self.external_address(*ip, "loadbalancer IP", chain, out);
@@ -169,14 +169,14 @@ impl<'a> Port<'a> {
         }
     }
 
-    fn external_address(&self, ip: IpAddr, what: &str, chain: &str, out: &mut Fragments) {
+    fn external_address(&self, ip: IpAddr, what: &str, chain: &str, out: &mut ServiceRules) {
         let destination = self.destination(ip);
         if self.has_any {
             let comment = format!("{} {what}", self.name);
             commented(&mut out.nat_services, SERVICES, &comment, format_args!("{destination} -j {chain}"));
         }
         if !self.has_external {
-            self.refuse(&mut out.filter_external, EXTERNAL_SERVICES, &destination);
+            self.add_no_endpoints_rule(&mut out.filter_external, EXTERNAL_SERVICES, &destination);
         }
     }
 
@@ -187,11 +187,11 @@ impl<'a> Port<'a> {
             commented(&mut body, chain, &comment, format_args!("-s {source} -j {external}"));
         }
         let rest = format!("other traffic to {} will be dropped by {PROXY_FIREWALL}", self.name);
-        line(&mut body, format_args!("-A {chain} -m comment --comment \"{rest}\""));
+        append_rule(&mut body, format_args!("-A {chain} -m comment --comment \"{rest}\""));
         body
     }
 
-    fn node_port(&self, out: &mut Fragments) {
+    fn node_port(&self, out: &mut ServiceRules) {
         let port = self.service.node_port;
         if port == 0 {
             return;
@@ -200,15 +200,15 @@ impl<'a> Port<'a> {
         let matches = format!("-m {protocol} -p {protocol} --dport {port}");
         if self.has_any {
             let (body, name, chain) = (&mut out.nat_node_ports, &self.name, &self.chains.external);
-            line(body, format_args!("-A {NODE_PORTS} -m comment --comment {name} {matches} -j {chain}"));
+            append_rule(body, format_args!("-A {NODE_PORTS} -m comment --comment {name} {matches} -j {chain}"));
         }
         if !self.has_external {
             let matches = format!("-m addrtype --dst-type LOCAL {matches}");
-            self.refuse(&mut out.filter_external, EXTERNAL_SERVICES, &matches);
+            self.add_no_endpoints_rule(&mut out.filter_external, EXTERNAL_SERVICES, &matches);
         }
     }
 
-    fn external_chain(&self, out: &mut Fragments) {
+    fn external_chain(&self, out: &mut ServiceRules) {
         if !self.service.externally_accessible() || !self.has_any {
             return;
         }
@@ -219,7 +219,7 @@ impl<'a> Port<'a> {
             commented(&mut body, chain, &comment, format_args!("{rest}"));
         };
         if self.service.external_local {
-            if let Some(local) = self.config.local_detector.if_local() {
+            if let Some(local) = self.config.local_detector.pod_traffic_match() {
                 rule("pod traffic", &format!("{local} -j {cluster}"));
             }
             let from_node = "-m addrtype --src-type LOCAL";
@@ -229,12 +229,12 @@ impl<'a> Port<'a> {
             rule("masquerade traffic", &format!("-j {MARK_MASQ}"));
         }
         if self.has_external {
-            line(&mut body, format_args!("-A {chain} -j {}", self.external_policy_chain()));
+            append_rule(&mut body, format_args!("-A {chain} -j {}", self.external_policy_chain()));
         }
         out.chains.push((chain.clone(), body));
     }
 
-    fn policy_chain(&self, chain: &str, wanted: bool, endpoints: &[&Endpoint], out: &mut Fragments) {
+    fn policy_chain(&self, chain: &str, wanted: bool, endpoints: &[&Endpoint], out: &mut ServiceRules) {
         if !wanted || endpoints.is_empty() {
             return;
         }
@@ -242,19 +242,19 @@ impl<'a> Port<'a> {
         if chain == self.internal_chain() && !self.compact {
             self.masquerade(chain, &mut body);
         }
-        self.balance(chain, endpoints, &mut body);
+        self.add_balancing_rules(chain, endpoints, &mut body);
         out.chains.push((chain.to_owned(), body));
     }
 
     fn masquerade(&self, chain: &str, body: &mut String) {
-        let Some(matches) = self.config.if_masqueraded() else { return };
+        let Some(matches) = self.config.masquerade_match() else { return };
         let destination = self.destination(self.service.cluster_ip);
         let comment = format!("{} cluster IP", self.name);
         commented(body, chain, &comment, format_args!("{destination}{matches} -j {MARK_MASQ}"));
     }
 
     /// Picks each endpoint with a probability of one over the number that are left, which makes all equally likely.
-    fn balance(&self, chain: &str, endpoints: &[&Endpoint], body: &mut String) {
+    fn add_balancing_rules(&self, chain: &str, endpoints: &[&Endpoint], body: &mut String) {
         let sep =
             |endpoint: &Endpoint| endpoint_chain(&self.name, self.service.protocol, &endpoint.address.to_string());
         let comment = |endpoint: &Endpoint| format!("\"{} -> {}\"", self.name, endpoint.address);
@@ -262,7 +262,7 @@ impl<'a> Port<'a> {
             let (comment, sep) = (comment(endpoint), sep(endpoint));
             let seconds = self.service.affinity_seconds.unwrap_or_default();
             let recent = format!("-m recent --name {sep} --rcheck --seconds {seconds} --reap");
-            line(body, format_args!("-A {chain} -m comment --comment {comment} {recent} -j {sep}"));
+            append_rule(body, format_args!("-A {chain} -m comment --comment {comment} {recent} -j {sep}"));
         }
         for (i, endpoint) in endpoints.iter().enumerate() {
             let chance = match endpoints.len() - i {
@@ -271,38 +271,41 @@ impl<'a> Port<'a> {
             };
             if self.has_chain(endpoint) {
                 let (comment, sep) = (comment(endpoint), sep(endpoint));
-                line(body, format_args!("-A {chain} -m comment --comment {comment} {chance}-j {sep}"));
+                append_rule(body, format_args!("-A {chain} -m comment --comment {comment} {chance}-j {sep}"));
             } else {
                 let (protocol, address) = (self.service.protocol.as_lower(), endpoint.address);
-                line(body, format_args!("-A {chain} -p {protocol} {chance}-j DNAT --to-destination {address}"));
+                append_rule(body, format_args!("-A {chain} -p {protocol} {chance}-j DNAT --to-destination {address}"));
             }
         }
     }
 
     /// Renders an endpoint's chain. Hairpin traffic, from the endpoint to itself through the Service, is masqueraded.
-    fn endpoint(&self, endpoint: &Endpoint, out: &mut Fragments) {
+    fn endpoint(&self, endpoint: &Endpoint, out: &mut ServiceRules) {
         let (name, address) = (&self.name, endpoint.address);
         let chain = endpoint_chain(name, self.service.protocol, &address.to_string());
         let protocol = self.service.protocol.as_lower();
         let mut body = String::new();
-        line(&mut body, format_args!("-A {chain} -m comment --comment {name} -s {} -j {MARK_MASQ}", address.ip()));
+        append_rule(
+            &mut body,
+            format_args!("-A {chain} -m comment --comment {name} -s {} -j {MARK_MASQ}", address.ip()),
+        );
         let remember = match self.service.affinity_seconds {
             Some(_) => format!("-m recent --name {chain} --set "),
             None => String::new(),
         };
         let dnat = format_args!("-m {protocol} -p {protocol} -j DNAT --to-destination {address}");
-        line(&mut body, format_args!("-A {chain} -m comment --comment {name} {remember}{dnat}"));
+        append_rule(&mut body, format_args!("-A {chain} -m comment --comment {name} {remember}{dnat}"));
         out.chains.push((chain, body));
     }
 }
 
-fn line(body: &mut String, rule: std::fmt::Arguments<'_>) {
+fn append_rule(body: &mut String, rule: std::fmt::Arguments<'_>) {
     let _ = writeln!(body, "{rule}");
 }
 
 /// Appends a rule with a quoted comment, followed by its matches and target in `rest`.
 fn commented(body: &mut String, chain: &str, comment: &str, rest: std::fmt::Arguments<'_>) {
-    line(body, format_args!("-A {chain} -m comment --comment \"{comment}\" {rest}"));
+    append_rule(body, format_args!("-A {chain} -m comment --comment \"{comment}\" {rest}"));
 }
 
 fn probability(one_in: usize) -> String {

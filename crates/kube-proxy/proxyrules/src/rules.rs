@@ -7,9 +7,9 @@ use crate::names::is_service_chain;
 
 /// With at least this many chains in one table, a full sync is faster if `iptables-restore` reads the kernel's whole
 /// table.
-const MANY_CHAINS: usize = 1000;
+const LARGE_FULL_SYNC_CHAINS: usize = 1000;
 /// The same threshold for a partial sync. It is higher, because the kernel may have many more chains than are changed.
-const MANY_CHANGED_CHAINS: usize = 5000;
+const LARGE_PARTIAL_SYNC_CHAINS: usize = 5000;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Table {
@@ -56,13 +56,13 @@ impl RuleSet {
         self.chains.keys().map(|(table, chain)| (*table, chain.as_str()))
     }
 
-    pub fn rules(&self, table: Table) -> usize {
+    pub fn rule_count(&self, table: Table) -> usize {
         self.chains.iter().filter(|((of, _), _)| *of == table).map(|(_, body)| body.lines().count()).sum()
     }
 
     /// Returns the `iptables-restore` input for all chains.
     pub fn to_text(&self) -> String {
-        let mut change = Change::default();
+        let mut change = RuleSetChange::default();
         self.chains.iter().for_each(|((table, chain), body)| change.write(*table, chain, body));
         change.to_text()
     }
@@ -70,7 +70,7 @@ impl RuleSet {
 
 /// Chains to write and to delete, collected before they are put in the order `iptables-restore` needs.
 #[derive(Debug, Default)]
-pub(crate) struct Change<'a> {
+pub(crate) struct RuleSetChange<'a> {
     tables: BTreeMap<Table, TableChange<'a>>,
     whole: bool,
 }
@@ -82,9 +82,9 @@ struct TableChange<'a> {
     extra: Vec<String>,
 }
 
-impl<'a> Change<'a> {
+impl<'a> RuleSetChange<'a> {
     /// Creates a change that covers all of kube-proxy's chains.
-    pub fn whole() -> Self {
+    pub fn for_full_sync() -> Self {
         Self { whole: true, ..Self::default() }
     }
 
@@ -97,7 +97,7 @@ impl<'a> Change<'a> {
     }
 
     /// Adds a line for a chain that kube-proxy does not own, such as a jump from FORWARD.
-    pub fn line(&mut self, table: Table, line: String) {
+    pub fn add_line(&mut self, table: Table, line: String) {
         self.tables.entry(table).or_default().extra.push(line);
     }
 
@@ -107,10 +107,10 @@ impl<'a> Change<'a> {
         let mut text = String::new();
         for (table, change) in &self.tables {
             let _ = writeln!(text, "*{}", table.as_str());
-            let least = if self.whole { MANY_CHAINS } else { MANY_CHANGED_CHAINS };
+            let least = if self.whole { LARGE_FULL_SYNC_CHAINS } else { LARGE_PARTIAL_SYNC_CHAINS };
             let many = change.written.len() + change.deleted.len() >= least;
             let written = if many { change.in_jump_order() } else { change.by_name().collect() };
-            change.declare(&written, many, &mut text);
+            change.declare_chains(&written, many, &mut text);
             written.iter().for_each(|(_, body)| text.push_str(body));
             for chain in &change.deleted {
                 let _ = writeln!(text, "-X {chain}");
@@ -145,7 +145,7 @@ impl<'a> TableChange<'a> {
     /// Declares the chains. iptables-nft keeps a sorted list of the chains that the input names, to fetch only those,
     /// which takes quadratic time. Any command for the whole table stops that, and `-S` is one that changes nothing. It
     /// must follow the lines for the built-in chains, because it would prevent their creation.
-    fn declare(&self, written: &[(&'a str, &'a str)], many: bool, text: &mut String) {
+    fn declare_chains(&self, written: &[(&'a str, &'a str)], many: bool, text: &mut String) {
         let chains = written.iter().map(|(chain, _)| chain).chain(&self.deleted);
         let (late, early): (Vec<&str>, Vec<&str>) = chains.partition(|chain| many && is_service_chain(chain));
         early.iter().for_each(|chain| text.extend([":", chain, " - [0:0]\n"]));

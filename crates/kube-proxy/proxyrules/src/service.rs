@@ -81,7 +81,7 @@ pub(crate) fn ports_of(service: &Service, family: Family) -> Vec<ServicePort> {
             health_check_node_port: health_check_node_port(spec),
         })
     };
-    spec.ports.iter().flatten().take(crate::bounds::ports_of_service(service)).filter_map(port).collect()
+    spec.ports.iter().flatten().take(crate::bounds::service_port_limit(service)).filter_map(port).collect()
 }
 
 /// Returns the Service's `healthCheckNodePort`, or 0 if it needs no health check server.
@@ -96,7 +96,7 @@ fn cluster_ip(spec: &ServiceSpec, family: Family) -> Option<IpAddr> {
         return None;
     }
     let listed = spec.cluster_ips.iter().flatten().chain(&spec.cluster_ip);
-    listed.filter_map(|ip| ip.parse::<IpAddr>().ok()).find(|ip| family.holds(*ip))
+    listed.filter_map(|ip| ip.parse::<IpAddr>().ok()).find(|ip| family.contains(*ip))
 }
 
 fn port_number(port: Option<i32>) -> u16 {
@@ -104,7 +104,7 @@ fn port_number(port: Option<i32>) -> u16 {
 }
 
 fn ips<'a>(listed: impl Iterator<Item = &'a String>, family: Family) -> Vec<IpAddr> {
-    listed.filter_map(|ip| ip.parse().ok()).filter(|ip| family.holds(*ip)).collect()
+    listed.filter_map(|ip| ip.parse().ok()).filter(|ip| family.contains(*ip)).collect()
 }
 
 fn load_balancer_ips(service: &Service, family: Family) -> Vec<IpAddr> {
@@ -117,7 +117,7 @@ fn load_balancer_ips(service: &Service, family: Family) -> Vec<IpAddr> {
 /// Ranges may have surrounding spaces, which validation once allowed.
 fn source_ranges(spec: &ServiceSpec, family: Family) -> Vec<IpNet> {
     let ranges = spec.load_balancer_source_ranges.iter().flatten();
-    ranges.filter_map(|range| gosyntax::net::cidr(range.trim())).filter(|net| family.holds(net.addr())).collect()
+    ranges.filter_map(|range| gosyntax::net::cidr(range.trim())).filter(|net| family.contains(net.addr())).collect()
 }
 
 fn affinity_seconds(spec: &ServiceSpec) -> Option<i32> {

@@ -4,7 +4,7 @@ use crate::conntrack::StaleFlow;
 
 /// The commands and conntrack deletions of one sync.
 #[derive(Debug, Default, PartialEq, Eq)]
-pub struct Sync {
+pub struct SyncCommands {
     /// New chains, which must be committed first (nftables only). A packet in flight sees the old rules but the current
     /// maps, so it would find an empty chain if that were added together with the element that points to it.
     pub prepare: Option<String>,

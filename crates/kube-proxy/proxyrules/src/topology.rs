@@ -6,7 +6,7 @@ use crate::service::ServicePort;
 
 /// The endpoints of a service port, by traffic policy.
 #[derive(Debug, Default, PartialEq, Eq)]
-pub(crate) struct Categorized<'a> {
+pub(crate) struct CategorizedEndpoints<'a> {
     /// The endpoints for the traffic policy `Cluster`.
     pub cluster: Vec<&'a Endpoint>,
     /// The endpoints for the traffic policy `Local`.
@@ -17,7 +17,7 @@ pub(crate) struct Categorized<'a> {
     pub any: bool,
 }
 
-impl<'a> Categorized<'a> {
+impl<'a> CategorizedEndpoints<'a> {
     /// Returns the endpoints for the policy `Local` or `Cluster`.
     pub fn of_policy(&self, local: bool) -> &[&'a Endpoint] {
         if local { &self.local } else { &self.cluster }
@@ -28,7 +28,7 @@ impl<'a> Categorized<'a> {
 #[derive(Debug)]
 pub(crate) struct ResolvedPort<'a> {
     pub service: &'a ServicePort,
-    pub used: Categorized<'a>,
+    pub used: CategorizedEndpoints<'a>,
     /// This is 0 for all ports but the first, because a Service has only one health check.
     pub health_check_node_port: u16,
 }
@@ -45,10 +45,10 @@ pub(crate) fn categorize<'a>(
     service: &ServicePort,
     node: &str,
     zone: Option<&str>,
-) -> Categorized<'a> {
-    let mut result = Categorized::default();
+) -> CategorizedEndpoints<'a> {
+    let mut result = CategorizedEndpoints::default();
     if service.uses_cluster_endpoints() {
-        result.cluster = cluster(endpoints, node, zone);
+        result.cluster = cluster_endpoints(endpoints, node, zone);
         result.any = !result.cluster.is_empty();
     }
     if service.uses_local_endpoints() {
@@ -70,7 +70,7 @@ pub(crate) fn categorize<'a>(
 
 /// Returns the ready endpoints that the hints allow. If there are none, it falls back to all endpoints that are
 /// terminating but still serving.
-fn cluster<'a>(endpoints: &'a [Endpoint], node: &str, zone: Option<&str>) -> Vec<&'a Endpoint> {
+fn cluster_endpoints<'a>(endpoints: &'a [Endpoint], node: &str, zone: Option<&str>) -> Vec<&'a Endpoint> {
     let hints = hints_to_follow(endpoints, node, zone);
     let hinted = |endpoint: &Endpoint| match hints {
         Hints::Ignore => true,

@@ -4,11 +4,11 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use scheduling::record::{self, Record};
-use scheduling::schedule::decide;
-use scheduling::{Decision, Outcome, PodInfo, Profile, ResultCache, Snapshot, candidates};
+use scheduling::schedule::run_cycle;
+use scheduling::{Decision, Outcome, PodInfo, Profile, ResultCache, Snapshot, find_candidates};
 
 use crate::metrics::Metrics;
-use crate::records::Records;
+use crate::records::DecisionRecorder;
 
 /// The target of this module's log lines, by which `RUST_LOG` and log queries select them.
 const LOG_TARGET: &str = "scheduler::core";
@@ -19,7 +19,7 @@ pub(crate) struct Algorithm {
     /// Plugin results that are reused for equivalent pods.
     cache: ResultCache,
     next_seed: u64,
-    pub records: Option<Records>,
+    pub records: Option<DecisionRecorder>,
 }
 
 impl Algorithm {
@@ -47,7 +47,7 @@ impl Algorithm {
         let started = Instant::now();
         let mut stages = metrics.stage_timer(&pod.scheduler_name, seed.is_multiple_of(PLUGIN_METRICS_PERIOD));
         let Decision { outcome, evaluated, feasible } =
-            decide(profile, snapshot, pod, seed, Some(&mut self.cache), has_extenders, &mut stages);
+            run_cycle(profile, snapshot, pod, seed, Some(&mut self.cache), has_extenders, &mut stages);
         metrics.record_algorithm(started.elapsed());
         tracing::debug!(
             target: LOG_TARGET, pod = pod.key(), seed, evaluated, feasible, ?outcome,
@@ -69,20 +69,20 @@ impl Algorithm {
     }
 
     /// Returns the nodes that are feasible now, with their scores. It does not count as a scheduling cycle.
-    pub fn rescore(
+    pub fn rescore_nodes(
         &mut self,
         profile: &Profile,
         snapshot: &Snapshot,
         pod: &PodInfo,
         seed: u64,
     ) -> Vec<(Arc<str>, i64)> {
-        match candidates(profile, snapshot, pod, seed, &mut self.cache).outcome {
+        match find_candidates(profile, snapshot, pod, seed, &mut self.cache).outcome {
             Outcome::Candidates(feasible) => feasible,
             _ => Vec::new(),
         }
     }
 
-    pub fn invalidate(&mut self) {
+    pub fn clear_cache(&mut self) {
         self.cache = ResultCache::default();
     }
 }
@@ -97,7 +97,7 @@ mod tests {
         let (mut algorithm, profile, snapshot) = (Algorithm::new(7), Profile::default(), cluster(&["a"]));
         algorithm.schedule(&profile, &snapshot, &pod("p", 100, 0), 3, false, &metrics());
         assert_eq!(algorithm.next_seed(), 8);
-        assert_eq!(algorithm.rescore(&profile, &snapshot, &pod("p", 100, 0), 3).len(), 1);
+        assert_eq!(algorithm.rescore_nodes(&profile, &snapshot, &pod("p", 100, 0), 3).len(), 1);
         assert_eq!(algorithm.next_seed(), 8);
     }
 

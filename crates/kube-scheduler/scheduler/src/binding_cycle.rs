@@ -85,7 +85,7 @@ impl Writer {
             // The pod's state is unknown, so its status is left unchanged.
             Err(_) => return BindResult::Failed,
         }
-        self.report(&Report::clearing_nomination(pod.clone(), "SchedulerError", error.to_owned())).await;
+        self.report_failure(&Report::clearing_nomination(pod.clone(), "SchedulerError", error.to_owned())).await;
         BindResult::Failed
     }
 }

@@ -35,7 +35,7 @@ use crate::metrics::Metrics;
 use crate::pod_groups::Groups;
 use crate::profiles::Profiles;
 use crate::queue::{Backoff, Queue, QueueSort};
-use crate::records::Records;
+use crate::records::DecisionRecorder;
 use crate::volumes::AssumedPvcs;
 use crate::waiting_pods::WaitingPods;
 use binder::ProfileBinders;
@@ -94,7 +94,7 @@ impl Core {
 
     /// Records the decisions about pods that have the recording annotation.
     #[must_use]
-    pub(crate) fn with_records(mut self, records: Option<Records>) -> Self {
+    pub(crate) fn with_decision_recorder(mut self, records: Option<DecisionRecorder>) -> Self {
         self.algorithm.records = records;
         self
     }
@@ -109,9 +109,9 @@ impl Core {
     }
 
     /// Runs the next scheduling cycle. Returns `None` if no pod is ready, or if every write slot is in use.
-    pub fn step(&mut self, now: Instant) -> Option<Effect> {
-        self.queue.tick(now);
-        if self.queue.slots.free() == 0 {
+    pub fn run_next_cycle(&mut self, now: Instant) -> Option<Effect> {
+        self.queue.flush_expired(now);
+        if self.queue.slots.free_count() == 0 {
             return None;
         }
         if let Some(effect) = self.next_group_status_update(now) {
@@ -134,10 +134,11 @@ impl Core {
     }
 
     /// When [`Core::run_next_cycle`] next has work, if no event arrives before.
-    pub fn deadline(&self) -> Option<Instant> {
+    pub fn next_wakeup(&self) -> Option<Instant> {
         // A PodGroup status update needs a write slot. If none is free, the next finished write wakes the loop.
-        let status = self.groups.as_ref().and_then(Groups::next_status_check).filter(|_| self.queue.slots.free() > 0);
-        self.queue.deadline().into_iter().chain(status).min()
+        let status =
+            self.groups.as_ref().and_then(Groups::next_status_check).filter(|_| self.queue.slots.free_count() > 0);
+        self.queue.next_flush_time().into_iter().chain(status).min()
     }
 
     /// Returns the numbers of nodes, of assumed or bound pods, and of assumed pods.
@@ -146,7 +147,7 @@ impl Core {
     }
 
     /// Counts unschedulable and gated pods by plugin and profile. Pods with a reserved node are not included.
-    pub fn unschedulable(&self) -> HashMap<(&'static str, Box<str>), i64> {
+    pub fn unschedulable_counts(&self) -> HashMap<(&'static str, Box<str>), i64> {
         let mut counts = HashMap::new();
         let rejected = self.queue.unschedulable_plugins().filter(|(pod, _)| !self.waiting_pods.contains(&pod.uid));
         let rejected = rejected.flat_map(|(pod, plugins)| plugins.iter().map(move |plugin| (pod, *plugin)));

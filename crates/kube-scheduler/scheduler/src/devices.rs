@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use api::devices::{allocation, results};
 use k8s_openapi::api::resource::v1::ResourceClaim;
-use scheduling::devices::{Devices, Step, steps};
+use scheduling::devices::{ClaimStep, Devices, steps_before_binding};
 use scheduling::key::Key;
 use scheduling::{PodInfo, Snapshot};
 
@@ -14,7 +14,7 @@ use crate::profiles::Profiles;
 #[derive(Debug)]
 pub struct ClaimWrites {
     pub pod: Arc<PodInfo>,
-    pub steps: Vec<Step>,
+    pub steps: Vec<ClaimStep>,
     /// The reserved node, if every step only waits and no ResourceClaim is written.
     pub awaited_node: Option<Box<str>>,
 }
@@ -34,27 +34,27 @@ pub(crate) fn pending_steps(
     pod: &PodInfo,
     node: &str,
     seed: u64,
-) -> Result<Vec<Step>, String> {
+) -> Result<Vec<ClaimStep>, String> {
     if !profiles.allocates_devices(pod) {
         return Ok(Vec::new());
     }
     let node = snapshot.node(node).ok_or("the node no longer exists")?;
-    steps(&snapshot.devices, pod, node, seed, profiles.device_timeout(pod), jiff::Timestamp::now())
+    steps_before_binding(&snapshot.devices, pod, node, seed, profiles.device_timeout(pod), jiff::Timestamp::now())
 }
 
 /// Returns the drivers of the allocated devices that have binding conditions.
-pub(crate) fn drivers_with_binding_conditions(steps: &[Step]) -> impl Iterator<Item = String> {
+pub(crate) fn drivers_with_binding_conditions(steps: &[ClaimStep]) -> impl Iterator<Item = String> {
     let devices = steps.iter().filter_map(|step| allocation(step.claim())).flat_map(results);
     devices.filter(|device| device.binding_conditions.is_some()).map(|device| device.driver.clone())
 }
 
 /// Marks the ResourceClaims as being written. Pods that share one then wait instead of sending a conflicting write.
-pub(crate) fn begin_writes(devices: &mut Devices, steps: &[Step]) {
+pub(crate) fn begin_writes(devices: &mut Devices, steps: &[ClaimStep]) {
     for step in steps {
         let assumed = match step {
-            Step::Allocate(_, allocation) => Some(allocation.clone()),
-            Step::Reserve(claim) => allocation(claim).cloned().map(Arc::new),
-            Step::Await(_) | Step::Release(_) | Step::Discard(_) => continue,
+            ClaimStep::Allocate(_, allocation) => Some(allocation.clone()),
+            ClaimStep::Reserve(claim) => allocation(claim).cloned().map(Arc::new),
+            ClaimStep::Await(_) | ClaimStep::Release(_) | ClaimStep::Discard(_) => continue,
         };
         devices.assume(&key(step.claim()), step.claim(), assumed);
     }
@@ -66,11 +66,11 @@ pub(crate) fn begin_writes(devices: &mut Devices, steps: &[Step]) {
 pub(crate) fn finish_write(
     devices: &mut Devices,
     key: &Key,
-    step: &Step,
+    step: &ClaimStep,
     response: Option<Arc<ResourceClaim>>,
 ) -> Option<bool> {
     match (step, response) {
-        (Step::Allocate(claim, _) | Step::Reserve(claim), response) => {
+        (ClaimStep::Allocate(claim, _) | ClaimStep::Reserve(claim), response) => {
             Some(devices.set_written_claim(key, response) | devices.assume(key, claim, None))
         }
         (_, None) => None,
@@ -79,9 +79,9 @@ pub(crate) fn finish_write(
 }
 
 /// Assumes the new allocations among `steps` for a pod group simulation, or reverts them.
-pub(crate) fn simulate_allocations(devices: &mut Devices, steps: &[Step], assumed: bool) {
+pub(crate) fn simulate_allocations(devices: &mut Devices, steps: &[ClaimStep], assumed: bool) {
     for step in steps {
-        if let Step::Allocate(claim, allocation) = step {
+        if let ClaimStep::Allocate(claim, allocation) = step {
             devices.assume(&key(claim), claim, assumed.then(|| allocation.clone()));
         }
     }

@@ -63,7 +63,7 @@ pub async fn explain(
     snapshot.remove_pod(&pod.node_name, &pod.uid);
     let mut explanation = scheduling::explain::explain(find_profile(&config, &pod)?, &snapshot, &pod, None);
     let (group, other_members) = group_of(&pod, &Api::namespaced(client, namespace), &pods).await?;
-    explanation.anywhere.extend(unevaluated_reasons(&config, &pod, group.as_ref(), &other_members));
+    explanation.anywhere.extend(unevaluated_factors(&config, &pod, group.as_ref(), &other_members));
     Ok(ExplainedPod { node: Some(pod.node_name.to_string()).filter(|node| !node.is_empty()), explanation })
 }
 
@@ -84,7 +84,7 @@ async fn group_of(
 
 /// Returns the influences that were not evaluated: the PodGroup and extenders. If there are any, adds the scheduler's
 /// last message, which accounts for them.
-fn unevaluated_reasons(
+fn unevaluated_factors(
     config: &Config,
     pod: &PodInfo,
     group: Option<&PodGroup>,
@@ -145,17 +145,17 @@ mod tests {
         let mut config = Config::load(None, Features::DEFAULT).expect("the defaults");
         let said = json!({"type": "PodScheduled", "status": "False", "message": "no"});
         let mut pod = PodInfo::new(&from_value(json!({"status": {"conditions": [said]}})).expect("a pod"));
-        assert_eq!(unevaluated_reasons(&config, &pod, None, &[]), []);
+        assert_eq!(unevaluated_factors(&config, &pod, None, &[]), []);
         pod.group = Some("g".into());
-        assert_eq!(unevaluated_reasons(&config, &pod, None, &[])[0].1, r#"PodGroup "g" not found"#);
+        assert_eq!(unevaluated_factors(&config, &pod, None, &[])[0].1, r#"PodGroup "g" not found"#);
         config.extenders.push(from_value(json!({"urlPrefix": "http://x"})).expect("an extender"));
         let group = from_value(json!({"spec": {"schedulingPolicy": {"gang": {"minCount": 2}}}})).expect("a group");
-        let who = Vec::from_iter(unevaluated_reasons(&config, &pod, Some(&group), &[]).into_iter().map(|(who, _)| who));
+        let who = Vec::from_iter(unevaluated_factors(&config, &pod, Some(&group), &[]).into_iter().map(|(who, _)| who));
         assert_eq!(who, ["GangScheduling", "Extender", "PodScheduled"]);
         let beside = |node: &str| {
             let fellow =
                 PodInfo::new(&from_value(json!({"spec": {"containers": [], "nodeName": node}})).expect("a pod"));
-            unevaluated_reasons(&config, &pod, Some(&group), &[fellow]).remove(0)
+            unevaluated_factors(&config, &pod, Some(&group), &[fellow]).remove(0)
         };
         assert_eq!(beside("").1, r#"requires enough other pods of PodGroup "g" to be schedulable"#);
         assert_eq!(beside("n").0, "Extender");

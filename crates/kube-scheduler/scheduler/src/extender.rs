@@ -102,8 +102,8 @@ pub(crate) fn any_interested(all: &[ExtenderConfig], pod: &PodInfo) -> bool {
 }
 
 /// Whether any extender takes part in preemption for the pod.
-pub(crate) fn any_preempts_for(all: &[ExtenderConfig], pod: &PodInfo) -> bool {
-    all.iter().any(|extender| extender.preempts_for(pod))
+pub(crate) fn any_handles_preemption(all: &[ExtenderConfig], pod: &PodInfo) -> bool {
+    all.iter().any(|extender| extender.handles_preemption(pod))
 }
 
 impl ExtenderConfig {
@@ -125,7 +125,7 @@ impl ExtenderConfig {
         managed.is_empty() || managed.iter().any(|resource| pod.requests.exact.scalars.contains_key(&*resource.name))
     }
 
-    pub(crate) fn preempts_for(&self, pod: &PodInfo) -> bool {
+    pub(crate) fn handles_preemption(&self, pod: &PodInfo) -> bool {
         !self.preempt_verb.is_empty() && self.is_interested(pod)
     }
 
@@ -140,7 +140,7 @@ impl ExtenderConfig {
         let ca = tls.ca_data.map(|data| data.0).or(read(&tls.ca_file)?);
         let cert = tls.cert_data.map(|data| data.0).or(read(&tls.cert_file)?);
         let key = tls.key_data.map(|data| data.0.0).or(read(&tls.key_file)?);
-        let config = Kubeconfig::of(self.url().parse()?, ca.as_deref(), cert.as_deref().zip(key.as_deref()))?;
+        let config = Kubeconfig::from_pem(self.url().parse()?, ca.as_deref(), cert.as_deref().zip(key.as_deref()))?;
         let mut settings = config.settings.or_env_proxy();
         settings.insecure = tls.insecure && self.is_https();
         settings.server_name = Some(tls.server_name).filter(|name| !name.is_empty());
@@ -340,7 +340,7 @@ fn parse_filter_result(response: Value, by_name: bool) -> anyhow::Result<Feasibl
 
 #[cfg(test)]
 mod tests {
-    use client::leader::Tenure;
+    use client::leader::LeadershipDeadline;
 
     use super::*;
 
@@ -377,9 +377,13 @@ mod tests {
         let client = Client::new(tower::service_fn(agree), "default");
         for has_lapsed in [false, true] {
             let open = Extenders { client: client.clone(), all: vec![(ExtenderConfig::default(), client.clone())] };
-            let tenure = if has_lapsed { Tenure::until(tokio::time::Instant::now()) } else { Tenure::default() };
+            let tenure = if has_lapsed {
+                LeadershipDeadline::until(tokio::time::Instant::now())
+            } else {
+                LeadershipDeadline::default()
+            };
             let (config, fenced) =
-                open.map_clients(|client| crate::fencing::fenced(client, tenure.clone())).all.remove(0);
+                open.map_clients(|client| crate::fencing::fence_writes(client, tenure.clone())).all.remove(0);
             assert_eq!(post(&config, &fenced, "bind", &json!({})).await.is_err(), has_lapsed);
             assert!(fenced.request::<Value>(http::Request::new(Vec::new())).await.is_ok());
         }

@@ -16,16 +16,16 @@ const GENERIC_WORKLOAD: &str = "GenericWorkload";
 const GANG_SCHEDULING: &str = "GangScheduling";
 
 fn feature_gates(text: &str) -> Result<Gates, String> {
-    Gates::kubernetes(&text.replace("kube:", ""), &[GENERIC_WORKLOAD, GANG_SCHEDULING])
+    Gates::parse_kubernetes_gates(&text.replace("kube:", ""), &[GENERIC_WORKLOAD, GANG_SCHEDULING])
 }
 
 /// The Kubernetes scheduler: assigns pods to nodes
 #[derive(Debug, Parser)]
 #[command(name = "kube-scheduler", version = daemon::build_info::version(), args_override_self = true)]
 #[command(args = daemon::flags::ignored(&[("leader-elect-resource-lock", &["leases"])]))]
-#[command(args = daemon::flags::ignored(client::secure_port::IGNORED))]
+#[command(args = daemon::flags::ignored(client::secure_port::IGNORED_SERVING_FLAGS))]
 #[command(args = daemon::flags::refused(&[("write-config-to", &[], "the configuration cannot be exported")]))]
-#[command(args = daemon::flags::refused(client::secure_port::REFUSED))]
+#[command(args = daemon::flags::refused(client::secure_port::REFUSED_SERVING_FLAGS))]
 #[command(args = daemon::flags::common())]
 pub struct Flags {
     /// The path to the configuration file (KubeSchedulerConfiguration v1)

@@ -23,36 +23,36 @@ use scheduling::pod::Owner;
 use scheduling::storage::{Capacity, Storage};
 
 use crate::core::Core;
-use crate::objects::{DisruptionBudget, Namespace, Node, Pod, Reduced, Service, Watched, Whole, Workload};
+use crate::objects::{DisruptionBudget, Namespace, Node, Pod, Reduced, Service, Untrimmed, WatchedObject, Workload};
 use crate::scheduler::{Shared, now};
 
 /// The field selector that excludes finished pods, which use no resources.
 pub(crate) const UNFINISHED_PODS_SELECTOR: &str = "status.phase!=Succeeded,status.phase!=Failed";
 
 /// Calls [`Informer::catch_up`]. The informer runs whether or not this is called.
-type CatchUpFn = Box<dyn Fn(u64) -> futures::future::BoxFuture<'static, ()> + Send + Sync>;
+type WaitForRevisionFn = Box<dyn Fn(u64) -> futures::future::BoxFuture<'static, ()> + Send + Sync>;
 
 /// The informers that must be synced before the first scheduling cycle.
-pub struct Informers(Vec<CatchUpFn>);
+pub struct Informers(Vec<WaitForRevisionFn>);
 
 impl Informers {
     pub async fn synced(&self) {
-        self.catch_up(0).await;
+        self.wait_for_revision(0).await;
     }
 
-    pub async fn catch_up(&self, revision: u64) {
+    pub async fn wait_for_revision(&self, revision: u64) {
         futures::future::join_all(self.0.iter().map(|catch_up| catch_up(revision))).await;
     }
 }
 
 /// An informer event. `old` is `None` for an addition, and `new` for a deletion.
-struct Update<'a, T> {
+struct InformerEvent<'a, T> {
     metadata: &'a ObjectMeta,
     old: Option<&'a T>,
     new: Option<&'a T>,
 }
 
-impl<T> Update<'_, T> {
+impl<T> InformerEvent<'_, T> {
     fn name(&self) -> Box<str> {
         self.metadata.name.as_deref().unwrap_or_default().into()
     }
@@ -72,12 +72,12 @@ impl InformerFactory<'_> {
     fn start<T: Reduced>(
         &self,
         config: watcher::Config,
-        apply: impl Fn(&mut Core, Update<'_, T>) + Send + Sync + 'static,
-    ) -> CatchUpFn {
-        let api = Api::<Watched<T>>::all_with(self.client.clone(), &());
+        apply: impl Fn(&mut Core, InformerEvent<'_, T>) + Send + Sync + 'static,
+    ) -> WaitForRevisionFn {
+        let api = Api::<WatchedObject<T>>::all_with(self.client.clone(), &());
         let shared = self.shared.clone();
         let [added, updated, deleted] =
-            shared.core.lock().metrics.event_histograms(&<Watched<T> as kube::Resource>::kind(&()));
+            shared.core.lock().metrics.event_histograms(&<WatchedObject<T> as kube::Resource>::kind(&()));
         let builder = Informer::builder(api, config).on_change(move |change| {
             let begun = std::time::Instant::now();
             let (old, new, duration) = match change {
@@ -85,21 +85,21 @@ impl InformerFactory<'_> {
                 Change::Updated { old, new } => (Some(&old.object), Some(&new.object), &updated),
                 Change::Deleted(old) => (Some(&old.object), None, &deleted),
             };
-            apply(&mut shared.core.lock(), Update { metadata: change.object().meta(), old, new });
+            apply(&mut shared.core.lock(), InformerEvent { metadata: change.object().meta(), old, new });
             duration.observe(begun.elapsed().as_secs_f64());
             shared.wake.notify_one();
         });
         let informer = builder.start(self.token.clone());
         Box::new(move |revision| {
             let informer = informer.clone();
-            Box::pin(async move { informer.catch_up(revision).await })
+            Box::pin(async move { informer.wait_for_revision(revision).await })
         })
     }
 
     /// Watches DeviceTaintRules. Scheduling does not wait for them while the API server's gate is off.
-    fn start_taint_rules(&self) -> CatchUpFn {
+    fn start_taint_rules(&self) -> WaitForRevisionFn {
         let catch_up = self.start(watcher::Config::default(), taint_rule_changed);
-        let api = Api::<Watched<Whole<DeviceTaintRule>>>::all_with(self.client.clone(), &());
+        let api = Api::<WatchedObject<Untrimmed<DeviceTaintRule>>>::all_with(self.client.clone(), &());
         Box::new(move |revision| {
             let (caught_up, api) = (catch_up(revision), api.clone());
             Box::pin(async move {
@@ -110,7 +110,7 @@ impl InformerFactory<'_> {
 }
 
 /// Returns once a list is refused. With its gate off, an API server neither serves the kind nor grants access to it.
-async fn wait_until_not_served(api: &Api<Watched<Whole<DeviceTaintRule>>>) {
+async fn wait_until_not_served(api: &Api<WatchedObject<Untrimmed<DeviceTaintRule>>>) {
     const PERIOD: Duration = Duration::from_millis(500);
     loop {
         tokio::time::sleep(PERIOD).await;
@@ -160,7 +160,7 @@ pub fn start(client: &kube::Client, shared: &Arc<Shared>, features: Features, to
     Informers(all)
 }
 
-fn node_changed(core: &mut Core, update: Update<'_, Node>) {
+fn node_changed(core: &mut Core, update: InformerEvent<'_, Node>) {
     let report = update.new.and_then(|node| node.1.as_ref());
     if update.old.and_then(|node| node.1.as_ref()) != report {
         let (reports, name) = (&mut core.snapshot.csi.local_room, update.name());
@@ -174,7 +174,7 @@ fn node_changed(core: &mut Core, update: Update<'_, Node>) {
     }
 }
 
-fn pod_changed(core: &mut Core, Update { old, new, .. }: Update<'_, Pod>) {
+fn pod_changed(core: &mut Core, InformerEvent { old, new, .. }: InformerEvent<'_, Pod>) {
     let now = now();
     // With another UID, the pod was deleted and recreated with the same name while the watch was down.
     if let Some(Pod(old)) = old.filter(|old| new.is_none_or(|new| new.0.uid != old.0.uid)) {
@@ -185,21 +185,21 @@ fn pod_changed(core: &mut Core, Update { old, new, .. }: Update<'_, Pod>) {
     }
 }
 
-fn namespace_changed(core: &mut Core, update: Update<'_, Namespace>) {
+fn namespace_changed(core: &mut Core, update: InformerEvent<'_, Namespace>) {
     match update.new {
         Some(Namespace(labels)) => core.namespace_changed(&update.name(), labels, now()),
         None => drop(core.snapshot.namespaces_mut().remove(&update.name())),
     }
 }
 
-fn service_changed(core: &mut Core, update: Update<'_, Service>) {
+fn service_changed(core: &mut Core, update: InformerEvent<'_, Service>) {
     match update.new {
         Some(Service(selector)) => core.snapshot.services.insert(update.key(), selector.clone()),
         None => core.snapshot.services.remove(&update.key()),
     };
 }
 
-fn workload_changed<K: k8s_openapi::Resource>(core: &mut Core, update: Update<'_, Workload<K>>) {
+fn workload_changed<K: k8s_openapi::Resource>(core: &mut Core, update: InformerEvent<'_, Workload<K>>) {
     let (namespace, name) = update.key();
     let id = (namespace, Owner { kind: K::KIND.into(), name });
     match update.new {
@@ -208,26 +208,26 @@ fn workload_changed<K: k8s_openapi::Resource>(core: &mut Core, update: Update<'_
     };
 }
 
-fn pdb_changed(core: &mut Core, update: Update<'_, DisruptionBudget>) {
+fn pdb_changed(core: &mut Core, update: InformerEvent<'_, DisruptionBudget>) {
     match update.new {
         Some(DisruptionBudget(budget)) => core.snapshot.budgets_mut().insert(update.key(), budget.clone()),
         None => core.snapshot.budgets_mut().remove(&update.key()),
     };
 }
 
-fn pvc_changed(core: &mut Core, update: Update<'_, Whole<PersistentVolumeClaim>>) {
+fn pvc_changed(core: &mut Core, update: InformerEvent<'_, Untrimmed<PersistentVolumeClaim>>) {
     core.claim_changed(update.key(), update.new.map(|new| new.0.clone()), now());
 }
 
-fn pv_changed(core: &mut Core, update: Update<'_, Whole<PersistentVolume>>) {
+fn pv_changed(core: &mut Core, update: InformerEvent<'_, Untrimmed<PersistentVolume>>) {
     let apply = |storage: &mut Storage| match update.new {
-        Some(Whole(pv)) => drop(storage.volumes.insert(update.name(), pv.clone())),
+        Some(Untrimmed(pv)) => drop(storage.volumes.insert(update.name(), pv.clone())),
         None => drop(storage.volumes.remove(&update.name())),
     };
     core.volumes_changed(apply, now());
 }
 
-fn csi_node_changed(core: &mut Core, update: Update<'_, Whole<CSINode>>, requires_drivers: bool) {
+fn csi_node_changed(core: &mut Core, update: InformerEvent<'_, Untrimmed<CSINode>>, requires_drivers: bool) {
     let (node, drivers) = (update.name(), update.new.map(|new| &new.0.spec.drivers));
     if requires_drivers {
         let names = drivers.map(|all| all.iter().map(|driver| driver.name.as_str().into()).collect());
@@ -245,7 +245,7 @@ fn csi_node_changed(core: &mut Core, update: Update<'_, Whole<CSINode>>, require
     core.volumes_changed(apply, now());
 }
 
-fn attachment_changed(core: &mut Core, update: Update<'_, Whole<VolumeAttachment>>) {
+fn attachment_changed(core: &mut Core, update: InformerEvent<'_, Untrimmed<VolumeAttachment>>) {
     if let Some(spec) = update.new.map(|new| &new.0.spec) {
         let of_node = core.snapshot.storage.attachments.entry(spec.node_name.as_str().into()).or_default();
         of_node.insert(update.name(), spec.source.persistent_volume_name.as_deref().unwrap_or_default().into());
@@ -261,34 +261,37 @@ fn attachment_changed(core: &mut Core, update: Update<'_, Whole<VolumeAttachment
     }
 }
 
-fn storage_class_changed(core: &mut Core, update: Update<'_, Whole<StorageClass>>) {
+fn storage_class_changed(core: &mut Core, update: InformerEvent<'_, Untrimmed<StorageClass>>) {
     let apply = |storage: &mut Storage| match update.new {
-        Some(Whole(class)) => drop(storage.classes.insert(update.name(), class.clone())),
+        Some(Untrimmed(class)) => drop(storage.classes.insert(update.name(), class.clone())),
         None => drop(storage.classes.remove(&update.name())),
     };
     core.volumes_changed(apply, now());
 }
 
-fn resource_claim_changed(core: &mut Core, update: Update<'_, Whole<ResourceClaim>>) {
+fn resource_claim_changed(core: &mut Core, update: InformerEvent<'_, Untrimmed<ResourceClaim>>) {
     core.device_claim_changed(&update.key(), update.new.map(|new| new.0.clone()), now());
 }
 
-fn resource_slice_changed(core: &mut Core, Update { old, new, .. }: Update<'_, Whole<ResourceSlice>>) {
+fn resource_slice_changed(
+    core: &mut Core,
+    InformerEvent { old, new, .. }: InformerEvent<'_, Untrimmed<ResourceSlice>>,
+) {
     core.devices_changed(|devices| devices.set_slice(old.map(|old| &*old.0), new.map(|new| &new.0)), now());
 }
 
-fn taint_rule_changed(core: &mut Core, update: Update<'_, Whole<DeviceTaintRule>>) {
+fn taint_rule_changed(core: &mut Core, update: InformerEvent<'_, Untrimmed<DeviceTaintRule>>) {
     if update.old.map(|old| &old.0.spec) != update.new.map(|new| &new.0.spec) {
         let rule = update.new.map(|new| &*new.0);
         core.devices_changed(|devices| devices.set_taint_rule(&update.name(), rule), now());
     }
 }
 
-fn device_class_changed(core: &mut Core, update: Update<'_, Whole<DeviceClass>>) {
+fn device_class_changed(core: &mut Core, update: InformerEvent<'_, Untrimmed<DeviceClass>>) {
     core.device_class_changed(&update.name(), update.new.map(|new| &*new.0), now());
 }
 
-fn csi_driver_changed(core: &mut Core, update: Update<'_, Whole<CSIDriver>>, requires_drivers: bool) {
+fn csi_driver_changed(core: &mut Core, update: InformerEvent<'_, Untrimmed<CSIDriver>>, requires_drivers: bool) {
     let (name, spec) = (update.name(), update.new.map(|new| &new.0.spec));
     if requires_drivers {
         let is_required = spec.is_some_and(|spec| spec.prevent_pod_scheduling_if_missing == Some(true));
@@ -303,17 +306,17 @@ fn csi_driver_changed(core: &mut Core, update: Update<'_, Whole<CSIDriver>>, req
     core.volumes_changed(apply, now());
 }
 
-fn capacity_changed(core: &mut Core, update: Update<'_, Whole<CSIStorageCapacity>>) {
+fn capacity_changed(core: &mut Core, update: InformerEvent<'_, Untrimmed<CSIStorageCapacity>>) {
     if core.snapshot.csi.scores_capacity {
         core.snapshot.csi.set_capacity(update.key(), update.new.map(|new| &*new.0));
     }
     let apply = |storage: &mut Storage| match update.new {
-        Some(Whole(capacity)) => drop(storage.capacities.insert(update.key(), Capacity::new(capacity))),
+        Some(Untrimmed(capacity)) => drop(storage.capacities.insert(update.key(), Capacity::new(capacity))),
         None => drop(storage.capacities.remove(&update.key())),
     };
     core.volumes_changed(apply, now());
 }
 
-fn pod_group_changed(core: &mut Core, update: Update<'_, Whole<PodGroup>>) {
+fn pod_group_changed(core: &mut Core, update: InformerEvent<'_, Untrimmed<PodGroup>>) {
     core.group_changed(update.key(), update.new.map(|new| new.0.clone()), now());
 }

@@ -37,15 +37,15 @@ use std::sync::{Arc, OnceLock};
 
 use anyhow::Context;
 use clap::CommandFactory as _;
-use client::leader::{self, Election, Tenure};
-use client::rate::Rate;
+use client::leader::{self, Election, LeadershipDeadline};
+use client::rate::RateLimiter;
 use daemon::CancellationToken;
 use daemon::health::Health;
 
 use crate::config::{Config, LeaderElection};
 use crate::core::Core;
 use crate::extender::Extenders;
-use crate::fencing::fenced;
+use crate::fencing::fence_writes;
 use crate::flags::Flags;
 use crate::informers::Informers;
 use crate::metrics::Metrics;
@@ -69,7 +69,7 @@ pub async fn run(mut flags: Flags, mut config: Config, token: CancellationToken)
     let features = flags.features();
     let kubeconfig = flags.kubeconfig.clone().or(config.kubeconfig).unwrap_or_default();
     flags.serving.inherit_in_cluster(&kubeconfig);
-    let client = client::connect::connect_at(&kubeconfig, &flags.master, NAME)?;
+    let client = client::connect::connect_with_master(&kubeconfig, &flags.master, NAME)?;
     let health = Health::new();
     daemon::z_pages::register(&health, NAME, Flags::command);
     let names = Vec::from_iter(config.profiles.iter().map(|profile| profile.scheduler_name.to_string()));
@@ -78,10 +78,10 @@ pub async fn run(mut flags: Flags, mut config: Config, token: CancellationToken)
     let metrics = Metrics::new(health.metrics());
     let mut core = Core::new(config.profiles, config.backoff, rand::random(), metrics);
     core.queue.set_flush_period(flags.pod_max_in_unschedulable_pods_duration);
-    let core = core.with_records(flags.record_decisions_dir.clone().map(records::start).transpose()?);
+    let core = core.with_decision_recorder(flags.record_decisions_dir.clone().map(records::start).transpose()?);
     let shared = Shared::new(core.with_extenders(config.extenders).with_groups(flags.groups()?));
     metrics_collector::register(health.metrics(), &shared);
-    pod_resources::serve(&health, kube::Api::all(client.clone()));
+    pod_resources::register_handler(&health, kube::Api::all(client.clone()));
     let elect = config.leader_election.leader_elect;
     let starts_informers_now = !elect || !config.delay_cache_until_active;
     if starts_informers_now {
@@ -93,7 +93,7 @@ pub async fn run(mut flags: Flags, mut config: Config, token: CancellationToken)
     flags.serving.serve(NAME, flags.secure_port, &health, &token).await?;
     daemon::notify::ready();
 
-    let rate = move || flags.writes.rate().or(config.rate.map(|(qps, burst)| Rate::new(qps, burst)));
+    let rate = move || flags.writes.rate().or(config.rate.map(|(qps, burst)| RateLimiter::new(qps, burst)));
     let writers = writer_factory(client.clone(), names, extenders, rate);
     let worker =
         Arc::new(Worker { client, shared, features, writers, token: token.clone(), informers: OnceLock::new() });
@@ -101,10 +101,10 @@ pub async fn run(mut flags: Flags, mut config: Config, token: CancellationToken)
         worker.start_informers();
     }
     if elect {
-        let work = |tenure, leading| worker.take_over(tenure, leading);
+        let work = |tenure, leading| worker.run_as_leader(tenure, leading);
         run_with_leader_election(&worker.client, &config.leader_election, &flags.candidacy, &token, work).await;
     } else {
-        worker.run_scheduler(0, Tenure::default(), token).await;
+        worker.run_scheduler(0, LeadershipDeadline::default(), token).await;
     }
     daemon::notify::stopping();
     // Freeing the caches would take CPU time from a successor on the same host.
@@ -113,16 +113,16 @@ pub async fn run(mut flags: Flags, mut config: Config, token: CancellationToken)
 }
 
 /// Creates the writer for one leadership term.
-type WriterFactory = Box<dyn Fn(Tenure) -> Writer + Send + Sync>;
+type WriterFactory = Box<dyn Fn(LeadershipDeadline) -> Writer + Send + Sync>;
 
 fn writer_factory(
     client: kube::Client,
     names: Vec<String>,
     extenders: Extenders,
-    rate: impl Fn() -> Option<Rate> + Send + Sync + 'static,
+    rate: impl Fn() -> Option<RateLimiter> + Send + Sync + 'static,
 ) -> WriterFactory {
-    Box::new(move |tenure: Tenure| {
-        let fence = |client| fenced(client, tenure.clone());
+    Box::new(move |tenure: LeadershipDeadline| {
+        let fence = |client| fence_writes(client, tenure.clone());
         // Events report what has already happened, so they are still written after the term.
         let mut writer = Writer::new(client.clone(), names.iter().map(String::as_str), rate());
         writer.client = fence(client.clone());
@@ -138,7 +138,7 @@ async fn run_with_leader_election<F: Future<Output = ()> + Send>(
     config: &LeaderElection,
     candidacy: &leader::candidate::Args,
     token: &CancellationToken,
-    work: impl Fn(Tenure, CancellationToken) -> F,
+    work: impl Fn(LeadershipDeadline, CancellationToken) -> F,
 ) {
     let candidate = candidacy.candidate();
     let election = Election {
@@ -149,12 +149,12 @@ async fn run_with_leader_election<F: Future<Output = ()> + Send>(
         renew_deadline: config.renew_deadline,
         retry_period: config.retry_period,
         doublings: Arc::default(),
-        tenure: Tenure::default(),
+        tenure: LeadershipDeadline::default(),
     };
     while !token.is_cancelled() {
         // Each leadership term gets its own `Tenure`, which stays expired once it ends, so that decisions of one term
         // are never written in the next.
-        let tenure = Tenure::default();
+        let tenure = LeadershipDeadline::default();
         let term = Election { tenure: tenure.clone(), ..election.clone() };
         let lead = |leading| work(tenure, leading);
         leader::run(client.clone(), term, candidate.solo_lease_duration, token.clone(), lead).await;
@@ -172,13 +172,13 @@ struct Worker {
 }
 
 impl Worker {
-    async fn take_over(&self, tenure: Tenure, leading: CancellationToken) {
+    async fn run_as_leader(&self, tenure: LeadershipDeadline, leading: CancellationToken) {
         // Wait for the previous leader's bindings, or their capacity would be assigned again.
-        self.run_scheduler(client::informer::LATEST, tenure, leading).await;
+        self.run_scheduler(client::informer::LATEST_REVISION, tenure, leading).await;
     }
 
-    async fn run_scheduler(&self, revision: u64, tenure: Tenure, leading: CancellationToken) {
-        if leading.run_until_cancelled(self.start_informers().catch_up(revision)).await.is_some() {
+    async fn run_scheduler(&self, revision: u64, tenure: LeadershipDeadline, leading: CancellationToken) {
+        if leading.run_until_cancelled(self.start_informers().wait_for_revision(revision)).await.is_some() {
             scheduler::run(self.shared.clone(), Arc::new((self.writers)(tenure)), leading).await;
         }
     }
@@ -215,10 +215,10 @@ mod tests {
             let lease = if IS_DOWN.load(Ordering::Relaxed) { "" } else { r#"{"metadata": {}}"# };
             Ok::<_, Infallible>(http::Response::new(Body::from(lease.as_bytes().to_vec())))
         });
-        let (token, first) = (&CancellationToken::new(), &OnceLock::<Tenure>::new());
-        let work = |tenure: Tenure, leading: CancellationToken| async move {
+        let (token, first) = (&CancellationToken::new(), &OnceLock::<LeadershipDeadline>::new());
+        let work = |tenure: LeadershipDeadline, leading: CancellationToken| async move {
             if let Err(second) = first.set(tenure) {
-                assert!(first.get().is_some_and(Tenure::has_lapsed) && !second.has_lapsed());
+                assert!(first.get().is_some_and(LeadershipDeadline::has_lapsed) && !second.has_lapsed());
                 return token.cancel();
             }
             IS_DOWN.store(true, Ordering::Relaxed);
@@ -247,8 +247,8 @@ mod tests {
         });
         let (client, token) = (&kube::Client::new(service, "default"), &CancellationToken::new());
         let config = &LeaderElection::default();
-        let work = |tenure: Tenure, _| async move {
-            let client = fenced(client.clone(), tenure);
+        let work = |tenure: LeadershipDeadline, _| async move {
+            let client = fence_writes(client.clone(), tenure);
             let mut write = pin!(client.send(http::Request::post("/hangs").body(Body::empty()).expect("a request")));
             assert!(timeout(10 * config.lease_duration, &mut write).await.is_err(), "not while it leads");
             IS_DOWN.store(true, Ordering::Relaxed);

@@ -2,7 +2,7 @@
 
 use std::process::ExitCode;
 
-use daemon::flags::Validatable;
+use daemon::flags::WithValidateOnly;
 use scheduler::config::Config;
 use scheduler::flags::Flags;
 use scheduling::devices::STACK_BYTES;
@@ -12,7 +12,7 @@ use scheduling::devices::STACK_BYTES;
 static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;
 
 fn main() -> anyhow::Result<ExitCode> {
-    let Validatable::<Flags> { line: flags, validate_only, .. } = daemon::empty_flags::parse();
+    let WithValidateOnly::<Flags> { line: flags, validate_only, .. } = daemon::empty_flags::parse();
     daemon::telemetry::init(&flags.log);
     if validate_only {
         return scheduler::validate(&flags).map(|()| ExitCode::SUCCESS);
@@ -27,7 +27,7 @@ fn main() -> anyhow::Result<ExitCode> {
 }
 
 fn start(flags: Flags) -> anyhow::Result<()> {
-    daemon::emulation::report(flags.features().version());
+    daemon::emulation::set_reported_version(flags.features().version());
     let config = Config::load(flags.config.as_deref(), flags.features())?;
     // CEL device selectors need a large stack. The main thread's size cannot be set, so everything runs on worker
     // threads.

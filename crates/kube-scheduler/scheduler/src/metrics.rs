@@ -9,14 +9,14 @@ use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::metrics::histogram::{Histogram, exponential_buckets};
 use prometheus_client::registry::Metric;
-use scheduling::schedule::Stage;
+use scheduling::schedule::FinishedStage;
 
 use crate::queue::{Popped, Queue, State};
 
 type Labels<const N: usize> = [(&'static str, String); N];
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
-struct PluginRun {
+struct PluginLabels {
     extension_point: &'static str,
     plugin: &'static str,
     profile: String,
@@ -34,7 +34,7 @@ pub struct Metrics {
     attempts_per_pod: Histogram,
     preemption_attempts: Counter,
     preemption_victims: Histogram,
-    plugin_runs: Family<PluginRun, Counter>,
+    plugin_runs: Family<PluginLabels, Counter>,
     plugin_duration: Family<[(&'static str, &'static str); 3], Histogram>,
     event_duration: Family<Labels<1>, Histogram>,
     evictions: Family<Labels<1>, Counter>,
@@ -201,10 +201,10 @@ impl Metrics {
     }
 
     /// Returns the callback that times the stages of a scheduling cycle that starts now.
-    pub(crate) fn stage_timer(&self, profile: &str, times_plugins: bool) -> impl FnMut(Stage) + use<'_> {
-        let mut run = PluginRun { extension_point: "", plugin: "", profile: profile.to_owned() };
+    pub(crate) fn stage_timer(&self, profile: &str, times_plugins: bool) -> impl FnMut(FinishedStage) + use<'_> {
+        let mut run = PluginLabels { extension_point: "", plugin: "", profile: profile.to_owned() };
         let [mut point_begun, mut plugin_begun] = [Instant::now(); 2];
-        move |Stage { point, plugin, status }| {
+        move |FinishedStage { point, plugin, status }| {
             let Some(plugin) = plugin else {
                 self.record_extension_point(point, status, &run.profile, point_begun.elapsed());
                 [point_begun, plugin_begun] = [Instant::now(); 2];
@@ -261,7 +261,7 @@ impl Metrics {
     }
 
     /// Counts pods that entered a queue because of `event`.
-    pub(crate) fn record_incoming(&self, event: &str, queue_gauges: &[State]) {
+    pub(crate) fn record_incoming_pods(&self, event: &str, queue_gauges: &[State]) {
         for place in queue_gauges {
             // Upstream has a separate `gated` label only in `scheduler_pending_pods`.
             let place = if *place == State::Gated { State::Unschedulable } else { *place };
@@ -271,7 +271,7 @@ impl Metrics {
     }
 
     pub(crate) fn update_queue_gauges(&self, queue: &mut Queue) {
-        queue.unreported_moves.drain(..).for_each(|(event, place)| self.record_incoming(event, &[place]));
+        queue.unreported_moves.drain(..).for_each(|(event, place)| self.record_incoming_pods(event, &[place]));
         for (place, gauge) in &self.queue_gauges {
             gauge.set(queue.count(*place) as i64);
         }
@@ -294,7 +294,7 @@ mod tests {
     #[test]
     fn a_gated_pod_comes_in_as_unschedulable() {
         let metrics = Metrics::new(&Registry::default());
-        metrics.record_incoming("Add", &[State::Gated]);
+        metrics.record_incoming_pods("Add", &[State::Gated]);
         let labels = [("queue", "unschedulable".to_owned()), ("event", "Add".to_owned())];
         assert_eq!(metrics.incoming.get_or_create(&labels).get(), 1);
     }

@@ -23,7 +23,7 @@ impl Collector for StateCollector {
     fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> fmt::Result {
         let Some(shared) = self.0.upgrade() else { return Ok(()) };
         let core = shared.core.lock();
-        let ((nodes, pods, assumed), unschedulable) = (core.cache_sizes(), core.unschedulable());
+        let ((nodes, pods, assumed), unschedulable) = (core.cache_sizes(), core.unschedulable_counts());
         drop(core);
         let help = "Number of nodes, pods, and assumed (bound) pods in the scheduler cache.";
         let mut family = encoder.encode_descriptor("scheduler_cache_size", help, None, MetricType::Gauge)?;

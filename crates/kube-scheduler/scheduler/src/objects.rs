@@ -17,7 +17,7 @@ use local_volumes::limited::Report;
 use parking_lot::Mutex;
 use scheduling::labels::Labels;
 use scheduling::selector::Selector;
-use scheduling::snapshot::Budget;
+use scheduling::snapshot::PdbInfo;
 use scheduling::{NodeInfo, PodInfo};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Deserializer};
@@ -29,30 +29,30 @@ pub trait Reduced: Clone + Debug + Send + Sync + 'static {
     /// The type that the response is decoded into.
     type Source: DeserializeOwned;
 
-    fn reduce(source: Self::Source) -> (ObjectMeta, Self);
+    fn from_api_object(source: Self::Source) -> (ObjectMeta, Self);
 }
 
 /// A reduced object, with its name, namespace and resourceVersion.
 #[derive(Clone, Debug)]
-pub struct Watched<T> {
+pub struct WatchedObject<T> {
     metadata: ObjectMeta,
     pub object: T,
 }
 
-impl<'de, T: Reduced> Deserialize<'de> for Watched<T> {
+impl<'de, T: Reduced> Deserialize<'de> for WatchedObject<T> {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        let (metadata, object) = T::reduce(client::skip_fields::decode(deserializer, unused_fields)?);
+        let (metadata, object) = T::from_api_object(client::skip_fields::decode(deserializer, unused_fields)?);
         let metadata = ObjectMeta {
             name: metadata.name,
             namespace: metadata.namespace,
             resource_version: metadata.resource_version,
             ..ObjectMeta::default()
         };
-        Ok(Watched { metadata, object })
+        Ok(WatchedObject { metadata, object })
     }
 }
 
-impl<T: Reduced> kube::Resource for Watched<T> {
+impl<T: Reduced> kube::Resource for WatchedObject<T> {
     type DynamicType = ();
     type Scope = <T::Kind as k8s_openapi::Resource>::Scope;
 
@@ -100,7 +100,7 @@ impl Reduced for Pod {
     type Kind = core::Pod;
     type Source = core::Pod;
 
-    fn reduce(pod: core::Pod) -> (ObjectMeta, Self) {
+    fn from_api_object(pod: core::Pod) -> (ObjectMeta, Self) {
         let mut info = PodInfo::new(&pod);
         info.labels = intern_labels(info.labels);
         (pod.metadata, Pod(Arc::new(info)))
@@ -109,15 +109,15 @@ impl Reduced for Pod {
 
 /// Returns the equal labels of a recently received pod, if any, so that replicas hold one copy.
 fn intern_labels(labels: Labels) -> Labels {
-    const SLOTS: usize = 2048;
+    const CACHE_SLOTS: usize = 2048;
     /// Bounds the memory that the labels of deleted pods can keep.
     const MAX_LABELS: usize = 32;
-    static RECENT_LABELS: Mutex<[Option<Labels>; SLOTS]> = Mutex::new([const { None }; SLOTS]);
+    static RECENT_LABELS: Mutex<[Option<Labels>; CACHE_SLOTS]> = Mutex::new([const { None }; CACHE_SLOTS]);
     if labels.iter().count() > MAX_LABELS {
         return labels;
     }
     let hash = BuildHasherDefault::<DefaultHasher>::new().hash_one(&labels);
-    match &mut RECENT_LABELS.lock()[hash as usize % SLOTS] {
+    match &mut RECENT_LABELS.lock()[hash as usize % CACHE_SLOTS] {
         Some(recent) if *recent == labels => recent.clone(),
         slot => slot.insert(labels).clone(),
     }
@@ -131,7 +131,7 @@ impl Reduced for Node {
     type Kind = core::Node;
     type Source = core::Node;
 
-    fn reduce(node: core::Node) -> (ObjectMeta, Self) {
+    fn from_api_object(node: core::Node) -> (ObjectMeta, Self) {
         let info = Arc::new(NodeInfo::new(&node));
         let room = Report::of(&node.metadata);
         (node.metadata, Node(info, room))
@@ -150,7 +150,7 @@ impl Reduced for Namespace {
     type Kind = core::Namespace;
     type Source = OnlyMetadata;
 
-    fn reduce(source: OnlyMetadata) -> (ObjectMeta, Self) {
+    fn from_api_object(source: OnlyMetadata) -> (ObjectMeta, Self) {
         let labels = Labels::from(source.metadata.labels.as_ref());
         (source.metadata, Namespace(labels))
     }
@@ -177,7 +177,7 @@ impl Reduced for Service {
     type Kind = core::Service;
     type Source = WithSelector<LabelMap>;
 
-    fn reduce(source: Self::Source) -> (ObjectMeta, Self) {
+    fn from_api_object(source: Self::Source) -> (ObjectMeta, Self) {
         let labels = Labels::from(source.spec.and_then(|s| s.selector).as_ref());
         (source.metadata, Service(labels))
     }
@@ -194,7 +194,7 @@ macro_rules! workload {
             type Kind = $kind;
             type Source = WithSelector<$selector>;
 
-            fn reduce(source: Self::Source) -> (ObjectMeta, Self) {
+            fn from_api_object(source: Self::Source) -> (ObjectMeta, Self) {
                 let selector = source.spec.and_then(|spec| spec.selector);
                 (source.metadata, Workload($parse(selector.as_ref()), PhantomData))
             }
@@ -211,27 +211,27 @@ workload!(apps::ReplicaSet, LabelSelector, Selector::new);
 workload!(apps::StatefulSet, LabelSelector, Selector::new);
 
 #[derive(Clone, Debug)]
-pub(crate) struct DisruptionBudget(pub Budget);
+pub(crate) struct DisruptionBudget(pub PdbInfo);
 
 impl Reduced for DisruptionBudget {
     type Kind = PodDisruptionBudget;
     type Source = PodDisruptionBudget;
 
-    fn reduce(source: PodDisruptionBudget) -> (ObjectMeta, Self) {
-        let budget = Budget::new(&source);
+    fn from_api_object(source: PodDisruptionBudget) -> (ObjectMeta, Self) {
+        let budget = PdbInfo::new(&source);
         (source.metadata, DisruptionBudget(budget))
     }
 }
 
 #[derive(Clone, Debug)]
-pub(crate) struct Whole<K>(pub Arc<K>);
+pub(crate) struct Untrimmed<K>(pub Arc<K>);
 
-impl<K: Metadata<Ty = ObjectMeta> + DeserializeOwned + Clone + Debug + Send + Sync + 'static> Reduced for Whole<K> {
+impl<K: Metadata<Ty = ObjectMeta> + DeserializeOwned + Clone + Debug + Send + Sync + 'static> Reduced for Untrimmed<K> {
     type Kind = K;
     type Source = K;
 
-    fn reduce(source: K) -> (ObjectMeta, Self) {
-        (source.metadata().clone(), Whole(Arc::new(source)))
+    fn from_api_object(source: K) -> (ObjectMeta, Self) {
+        (source.metadata().clone(), Untrimmed(Arc::new(source)))
     }
 }
 
@@ -243,7 +243,7 @@ mod tests {
 
     #[test]
     fn a_workload_is_its_selector() {
-        let set: Watched<Workload<apps::ReplicaSet>> = serde_json::from_value(json!({
+        let set: WatchedObject<Workload<apps::ReplicaSet>> = serde_json::from_value(json!({
             "apiVersion": "apps/v1", "kind": "ReplicaSet",
             "metadata": {"name": "web", "namespace": "default", "annotations": {"big": "one"}},
             "spec": {"replicas": 3, "selector": {"matchLabels": {"app": "web"}}, "template": {"spec": {}}},
@@ -258,7 +258,7 @@ mod tests {
     #[test]
     fn replicas_share_their_labels() {
         let pods = ["shop", "shop", "blog"].map(|app| {
-            serde_json::from_value::<Watched<Pod>>(json!({"metadata": {"labels": {"app": app}}})).expect("a pod")
+            serde_json::from_value::<WatchedObject<Pod>>(json!({"metadata": {"labels": {"app": app}}})).expect("a pod")
         });
         let apps = pods.each_ref().map(|pod| pod.object.0.labels.get("app").expect("labelled"));
         assert_eq!(apps, ["shop", "shop", "blog"]);
@@ -267,7 +267,7 @@ mod tests {
 
     #[test]
     fn a_service_without_selector_has_none() {
-        let service: Watched<Service> =
+        let service: WatchedObject<Service> =
             serde_json::from_value(json!({"metadata": {"name": "kubernetes"}, "spec": {"ports": []}}))
                 .expect("a Service");
         assert!(service.object.0.is_empty());

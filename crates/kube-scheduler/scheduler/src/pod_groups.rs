@@ -67,7 +67,7 @@ impl Groups {
     }
 
     /// Stores or deletes a PodGroup. Returns the queued members whose gating must be evaluated again.
-    pub(crate) fn set_object(
+    pub(crate) fn set_pod_group(
         &mut self,
         key: Key,
         object: Option<Arc<PodGroup>>,
@@ -121,11 +121,11 @@ impl Groups {
 
     /// Whether the pod must be scheduled together with its group instead of individually.
     pub(crate) fn needs_group_cycle(&self, pod: &PodInfo, cache: &PodCache) -> bool {
-        self.needed(pod, cache).is_some_and(|(_, needed)| needed > 0 && !cache.contains(&pod.uid))
+        self.members_needed(pod, cache).is_some_and(|(_, needed)| needed > 0 && !cache.contains(&pod.uid))
     }
 
-    pub(crate) fn pending(&self, pod: &PodInfo, cache: &PodCache) -> Option<PendingGroup> {
-        let (group, needed) = self.needed(pod, cache)?;
+    pub(crate) fn pending_group(&self, pod: &PodInfo, cache: &PodCache) -> Option<PendingGroup> {
+        let (group, needed) = self.members_needed(pod, cache)?;
         Some(PendingGroup {
             object: group.object.clone()?,
             needed,
@@ -135,7 +135,7 @@ impl Groups {
     }
 
     /// Returns the pod's group, and how many more of its members must get a node.
-    fn needed(&self, pod: &PodInfo, cache: &PodCache) -> Option<(&Group, usize)> {
+    fn members_needed(&self, pod: &PodInfo, cache: &PodCache) -> Option<(&Group, usize)> {
         let key = key_of(pod)?;
         let group = self.by_name.get(&key).filter(|group| group.object.is_some())?;
         // Members may have been deleted since the pod passed `preEnqueue`.
@@ -220,7 +220,7 @@ impl Groups {
         }
     }
 
-    /// When [`Groups::pop_scheduled_group`] next has a group to check.
+    /// When [`Groups::pop_scheduled`] next has a group to check.
     pub(crate) fn next_status_check(&self) -> Option<Instant> {
         self.status_checks.values().min().copied()
     }
@@ -270,7 +270,7 @@ mod tests {
         let object = json!({"metadata": {"namespace": "default", "name": "g"}, "spec": spec});
         let object = Arc::new(serde_json::from_value(object).expect("a PodGroup"));
         let (mut groups, queue) = (Groups::new(gangs), Queue::default());
-        groups.set_object(("default".into(), "g".into()), Some(object), &queue, now);
+        groups.set_pod_group(("default".into(), "g".into()), Some(object), &queue, now);
         for name in members {
             groups.set_member(&member(name), true, &queue);
         }
@@ -283,7 +283,7 @@ mod tests {
         assert!(!gang(false, &["x"], now).is_incomplete(&first), "minCount is ignored without gang scheduling");
         let mut groups = gang(true, &["x"], now);
         assert!(groups.is_incomplete(&first));
-        queue.put(first.clone(), true, now);
+        queue.add_or_update(first.clone(), true, now);
         assert_eq!(groups.set_member(&member("y"), true, &queue).len(), 1);
         assert!(!groups.is_incomplete(&first));
         assert!(groups.set_member(&member("z"), true, &queue).is_empty());
@@ -294,7 +294,7 @@ mod tests {
         let groups = gang(true, &["x", "y", "z"], Instant::now());
         let (mut cache, mut snapshot) = (PodCache::default(), cluster(&["a"]));
         cache.assume(&mut snapshot, &member("x"), "a");
-        let pending = groups.pending(&member("z"), &cache).expect("a group");
+        let pending = groups.pending_group(&member("z"), &cache).expect("a group");
         assert_eq!((pending.needed, pending.unplaced), (1, vec!["y".into(), "z".into()]));
         assert!(groups.needs_group_cycle(&member("z"), &cache));
         cache.assume(&mut snapshot, &member("y"), "a");

@@ -18,8 +18,8 @@ const METRIC_NAMES: [&str; 2] = ["kube_pod_resource_request", "kube_pod_resource
 
 static SCRAPE_LOCK: Semaphore = Semaphore::const_new(1);
 
-pub fn serve(health: &Health, pods: Api<Pod>) {
-    health.resource(move |path, _| {
+pub fn register_handler(health: &Health, pods: Api<Pod>) {
+    health.set_fallback_handler(move |path, _| {
         let pods = (path == "/metrics/resources").then(|| pods.clone());
         Box::pin(async move {
             Some(match scrape(&pods?).await {

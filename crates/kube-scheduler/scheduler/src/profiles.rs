@@ -55,7 +55,7 @@ impl Profiles {
     }
 
     fn has_filter(&self, pod: &PodInfo, plugin: &str) -> bool {
-        self.get(pod).is_some_and(|profile| profile.has(Point::Filter, plugin))
+        self.get(pod).is_some_and(|profile| profile.has_plugin(Point::Filter, plugin))
     }
 }
 

@@ -15,8 +15,8 @@ use scheduling::framework::Plugin;
 use scheduling::plugins::depends_on_other_pods;
 use scheduling::plugins::priority_sort::PrioritySort;
 
-use crate::slots::Slots;
-use active::{Active, ActiveKey};
+use crate::slots::WriteSlots;
+use active::{ActiveKey, ActiveQueue};
 
 /// The default time after which an unschedulable pod is retried without a queueing hint.
 const UNSCHEDULABLE_FLUSH: Duration = Duration::from_secs(5 * 60);
@@ -52,7 +52,7 @@ pub enum Failure {
 }
 
 #[derive(Debug)]
-struct Entry {
+struct QueuedPod {
     pod: Arc<PodInfo>,
     state: State,
     attempts: u32,
@@ -77,7 +77,7 @@ struct Entry {
     was_flushed: bool,
 }
 
-impl Entry {
+impl QueuedPod {
     fn depends_on_other_pods(&self) -> bool {
         self.plugins.is_empty() || self.plugins.iter().any(|plugin| depends_on_other_pods(plugin))
     }
@@ -108,8 +108,8 @@ pub struct Queue {
     /// Overrides [`UNSCHEDULABLE_FLUSH`].
     flush: Option<Duration>,
     order: QueueSort,
-    entries: HashMap<Box<str>, Entry>,
-    active: Active,
+    entries: HashMap<Box<str>, QueuedPod>,
+    active: ActiveQueue,
     backing_off: BTreeSet<(Instant, u64, Box<str>)>,
     unschedulable: BTreeSet<(Instant, u64, Box<str>)>,
     /// The number of unschedulable pods that the arrival of another pod could make schedulable.
@@ -118,7 +118,7 @@ pub struct Queue {
     serial: u64,
     /// Moves that the queue made by itself and that the metrics have not counted yet: the event name and the new state.
     pub unreported_moves: Vec<(&'static str, State)>,
-    pub slots: Slots,
+    pub slots: WriteSlots,
 }
 
 impl Queue {
@@ -132,12 +132,12 @@ impl Queue {
     }
 
     /// Adds or updates a pod. Returns its new state, if it moved.
-    pub fn put(&mut self, pod: Arc<PodInfo>, gated: bool, now: Instant) -> Option<State> {
+    pub fn add_or_update(&mut self, pod: Arc<PodInfo>, gated: bool, now: Instant) -> Option<State> {
         let Some(entry) = self.entries.get_mut(&pod.uid) else { return Some(self.insert(pod, gated, now)) };
         let changed = entry.pod.requirements_differ(&pod);
         // Another pod may have taken its nominated node.
         let is_demoted = pod.nominated_node.is_empty() && !entry.pod.nominated_node.is_empty();
-        let is_reranked = entry.rank != self.order.0.rank(&pod);
+        let is_reranked = entry.rank != self.order.0.queue_rank(&pod);
         entry.pod = pod.clone();
         match (entry.state, gated) {
             (State::InFlight, _) => {
@@ -155,7 +155,7 @@ impl Queue {
 
     fn insert(&mut self, pod: Arc<PodInfo>, gated: bool, now: Instant) -> State {
         let uid = pod.uid.clone();
-        let entry = Entry {
+        let entry = QueuedPod {
             pod,
             state: State::InFlight,
             attempts: 0,
@@ -179,7 +179,7 @@ impl Queue {
     }
 
     pub fn remove(&mut self, uid: &str) -> Option<Arc<PodInfo>> {
-        self.unlink(uid);
+        self.remove_from_subqueue(uid);
         self.entries.remove(uid).map(|entry| entry.pod)
     }
 
@@ -195,7 +195,7 @@ impl Queue {
     /// `None` while the next pod has to wait for one of the [`WriteSlots`].
     pub fn pop(&mut self, now: Instant) -> Option<Popped> {
         let early = self.backing_off.iter().map(|(_, _, uid)| &self.entries[uid]).filter(|it| !it.failed_with_error);
-        let active = self.active.heads().map(|uid| &self.entries[uid]);
+        let active = self.active.first_per_namespace().map(|uid| &self.entries[uid]);
         let next = active.chain(early).find(|it| !self.slots.is_blocked(&it.pod.namespace, now));
         let next = next.filter(|it| self.slots.has_slot_for(&it.pod.namespace))?;
         let uid = next.pod.uid.clone();
@@ -217,7 +217,7 @@ impl Queue {
     }
 
     /// Requeues a pod in flight after a failure. If it changed meanwhile, it goes to backoff instead of unschedulable.
-    pub fn fail(&mut self, uid: &str, failure: Failure, now: Instant) -> Option<State> {
+    pub fn requeue_failed(&mut self, uid: &str, failure: Failure, now: Instant) -> Option<State> {
         self.fail_for(uid, failure, self.flush.unwrap_or(UNSCHEDULABLE_FLUSH), now)
     }
 
@@ -243,7 +243,7 @@ impl Queue {
 
     /// Requeues a pod with a reserved node until `plugin`'s queueing hint fires, at most for `timeout`. Its next cycle
     /// counts as the same attempt.
-    pub fn wait(&mut self, uid: &str, plugin: &'static str, timeout: Duration, now: Instant) {
+    pub fn wait_for_plugin(&mut self, uid: &str, plugin: &'static str, timeout: Duration, now: Instant) {
         if self.fail_for(uid, Failure::Unschedulable(vec![plugin]), timeout.min(UNSCHEDULABLE_FLUSH), now).is_some() {
             self.unreported_moves.pop();
             self.entries.entry(uid.into()).and_modify(|entry| entry.attempts = entry.attempts.saturating_sub(1));
@@ -262,7 +262,7 @@ impl Queue {
     }
 
     /// Returns a pod in flight to the active queue without a failure, with its original age.
-    pub fn resume(&mut self, uid: &str, now: Instant) {
+    pub fn return_to_active(&mut self, uid: &str, now: Instant) {
         if let Some(since) =
             self.entries.get(uid).filter(|entry| entry.state == State::InFlight).map(|entry| entry.since)
         {
@@ -307,7 +307,7 @@ impl Queue {
     }
 
     /// Requeues the pods whose backoff or flush period has ended, and returns their number.
-    pub fn tick(&mut self, now: Instant) -> usize {
+    pub fn flush_expired(&mut self, now: Instant) -> usize {
         let mut moved = 0;
         while let Some((at, _, uid)) = self.backing_off.first().cloned()
             && at <= now
@@ -328,7 +328,7 @@ impl Queue {
     }
 
     /// When [`Queue::flush_expired`] next has something to do.
-    pub fn deadline(&self) -> Option<Instant> {
+    pub fn next_flush_time(&self) -> Option<Instant> {
         let backoff = self.backing_off.first().map(|(at, ..)| *at);
         let flush = self.unschedulable.first().map(|(flush_at, ..)| *flush_at);
         backoff.into_iter().chain(flush).min()
@@ -355,11 +355,12 @@ impl Queue {
     }
 
     fn move_to(&mut self, uid: &str, state: State, now: Instant) -> Option<State> {
-        self.unlink(uid);
+        self.remove_from_subqueue(uid);
         self.serial += 1;
         let serial = self.serial;
         let entry = self.entries.get_mut(uid)?;
-        (entry.state, entry.entered, entry.serial, entry.rank) = (state, now, serial, self.order.0.rank(&entry.pod));
+        (entry.state, entry.entered, entry.serial, entry.rank) =
+            (state, now, serial, self.order.0.queue_rank(&entry.pod));
         match state {
             State::Active => self.active.insert(&entry.pod.namespace, active_key(entry), uid),
             State::Backoff => drop(self.backing_off.insert((entry.backoff_until, serial, uid.into()))),
@@ -373,7 +374,7 @@ impl Queue {
         Some(state)
     }
 
-    fn unlink(&mut self, uid: &str) {
+    fn remove_from_subqueue(&mut self, uid: &str) {
         let Some(entry) = self.entries.get(uid) else { return };
         match entry.state {
             State::Active => self.active.remove(&entry.pod.namespace, active_key(entry)),
@@ -388,7 +389,7 @@ impl Queue {
     }
 }
 
-fn active_key(entry: &Entry) -> ActiveKey {
+fn active_key(entry: &QueuedPod) -> ActiveKey {
     (std::cmp::Reverse(entry.rank), entry.entered, entry.serial)
 }
 
@@ -410,7 +411,7 @@ mod tests {
     fn priority_first_then_age() {
         let (mut queue, now) = (Queue::default(), Instant::now());
         for (i, (name, priority)) in [("a", 0), ("b", 5), ("c", 0), ("d", 5)].into_iter().enumerate() {
-            queue.put(pod(name, priority), false, now + SECOND * i as u32);
+            queue.add_or_update(pod(name, priority), false, now + SECOND * i as u32);
         }
         let order: Vec<String> = std::iter::from_fn(|| pop(&mut queue, now)).collect();
         assert_eq!(order, ["b", "d", "a", "c"]);
@@ -420,16 +421,16 @@ mod tests {
     #[test]
     fn errors_back_off_twice_as_long_each_time() {
         let (mut queue, mut now) = (Queue::default(), Instant::now());
-        queue.put(pod("a", 0), false, now);
+        queue.add_or_update(pod("a", 0), false, now);
         let mut waits = Vec::new();
         for _ in 0..6 {
             assert_eq!(pop(&mut queue, now).as_deref(), Some("a"));
-            queue.fail("a", Failure::Error, now);
+            queue.requeue_failed("a", Failure::Error, now);
             assert_eq!(pop(&mut queue, now), None);
-            let deadline = queue.deadline().expect("it is backing off");
+            let deadline = queue.next_flush_time().expect("it is backing off");
             waits.push((deadline - now).as_secs());
             now = deadline;
-            assert_eq!(queue.tick(now), 1);
+            assert_eq!(queue.flush_expired(now), 1);
         }
         assert_eq!(waits, [1, 2, 4, 8, 10, 10]);
     }
@@ -437,20 +438,20 @@ mod tests {
     #[test]
     fn only_a_hint_or_a_long_time_wakes_the_unschedulable() {
         let (mut queue, now) = (Queue::default(), Instant::now());
-        queue.put(pod("a", 0), false, now);
+        queue.add_or_update(pod("a", 0), false, now);
         queue.pop(now);
-        queue.fail("a", Failure::Unschedulable(vec!["NodeResourcesFit"]), now);
+        queue.requeue_failed("a", Failure::Unschedulable(vec!["NodeResourcesFit"]), now);
         assert_eq!(queue.retry_matching(now, |_, plugins, _| plugins.contains(&"NodeAffinity")), []);
         assert_eq!(queue.retry_matching(now, |_, plugins, _| plugins.contains(&"NodeResourcesFit")), [State::Backoff]);
         // The active queue is empty, so the pod need not wait for its backoff to end.
         assert_eq!(pop(&mut queue, now).as_deref(), Some("a"));
-        queue.fail("a", Failure::Unschedulable(vec!["NodeResourcesFit"]), now);
+        queue.requeue_failed("a", Failure::Unschedulable(vec!["NodeResourcesFit"]), now);
         let later = now + SECOND * 30;
         assert_eq!(queue.retry_matching(later, |_, _, _| true), [State::Active]);
         queue.pop(later);
-        queue.fail("a", Failure::Unschedulable(vec![]), later);
-        assert_eq!(queue.deadline(), Some(later + UNSCHEDULABLE_FLUSH));
-        assert_eq!(queue.tick(later + UNSCHEDULABLE_FLUSH), 1);
+        queue.requeue_failed("a", Failure::Unschedulable(vec![]), later);
+        assert_eq!(queue.next_flush_time(), Some(later + UNSCHEDULABLE_FLUSH));
+        assert_eq!(queue.flush_expired(later + UNSCHEDULABLE_FLUSH), 1);
         assert_eq!(queue.state("a"), Some(State::Active));
     }
 
@@ -463,9 +464,13 @@ mod tests {
         {
             for n in 0..expected + 2 {
                 let uid = format!("{namespace}{n}").into();
-                queue.put(Arc::new(PodInfo { namespace: namespace.into(), uid, ..PodInfo::default() }), false, now);
+                queue.add_or_update(
+                    Arc::new(PodInfo { namespace: namespace.into(), uid, ..PodInfo::default() }),
+                    false,
+                    now,
+                );
             }
-            if let Some(deadline) = queue.slots.deadline(now) {
+            if let Some(deadline) = queue.slots.next_blocked_at(now) {
                 assert!(queue.pop(now).is_none(), "the order is kept until writes are slow");
                 now = deadline;
             }
@@ -482,36 +487,36 @@ mod tests {
     #[test]
     fn gates() {
         let (mut queue, now) = (Queue::default(), Instant::now());
-        assert_eq!(queue.put(pod("a", 0), true, now), Some(State::Gated));
+        assert_eq!(queue.add_or_update(pod("a", 0), true, now), Some(State::Gated));
         assert_eq!((pop(&mut queue, now), queue.count(State::Gated)), (None, 1));
-        assert_eq!(queue.put(pod("a", 0), false, now), Some(State::Active));
+        assert_eq!(queue.add_or_update(pod("a", 0), false, now), Some(State::Active));
         assert_eq!((pop(&mut queue, now).as_deref(), queue.count(State::Gated)), (Some("a"), 0));
     }
 
     #[test]
     fn a_change_of_what_it_asks_for_wakes_a_pod() {
         let (mut queue, now) = (Queue::default(), Instant::now());
-        queue.put(pod("a", 0), false, now);
+        queue.add_or_update(pod("a", 0), false, now);
         queue.pop(now);
-        queue.fail("a", Failure::Unschedulable(vec![]), now);
+        queue.requeue_failed("a", Failure::Unschedulable(vec![]), now);
         let noted = PodInfo { nominated_node: "n".into(), ..(*pod("a", 0)).clone() };
-        assert_eq!(queue.put(Arc::new(noted), false, now), None);
-        assert!(queue.put(pod("a", 0), false, now).is_some(), "it has lost its promise");
+        assert_eq!(queue.add_or_update(Arc::new(noted), false, now), None);
+        assert!(queue.add_or_update(pod("a", 0), false, now).is_some(), "it has lost its promise");
         queue.pop(now);
-        queue.fail("a", Failure::Unschedulable(vec![]), now);
+        queue.requeue_failed("a", Failure::Unschedulable(vec![]), now);
         let labelled = PodInfo { labels: [("a", "b")].into(), ..(*pod("a", 0)).clone() };
-        assert!(queue.put(Arc::new(labelled), false, now).is_some());
+        assert!(queue.add_or_update(Arc::new(labelled), false, now).is_some());
         assert!(queue.remove("a").is_some());
-        assert_eq!((queue.deadline(), pop(&mut queue, now)), (None, None));
+        assert_eq!((queue.next_flush_time(), pop(&mut queue, now)), (None, None));
     }
 
     #[test]
     fn pods_that_wait_for_other_pods_are_counted() {
         let (mut queue, now) = (Queue::default(), Instant::now());
         for (name, plugin, expected) in [("a", "NodeResourcesFit", false), ("b", "InterPodAffinity", true)] {
-            queue.put(pod(name, 0), false, now);
+            queue.add_or_update(pod(name, 0), false, now);
             queue.pop(now);
-            queue.fail(name, Failure::Unschedulable(vec![plugin]), now);
+            queue.requeue_failed(name, Failure::Unschedulable(vec![plugin]), now);
             assert_eq!(queue.has_pods_waiting_for_pods(), expected);
         }
         queue.remove("b");
@@ -521,33 +526,33 @@ mod tests {
     #[test]
     fn a_change_in_flight_is_not_lost() {
         let (mut queue, now) = (Queue::default(), Instant::now());
-        queue.put(pod("a", 0), false, now);
+        queue.add_or_update(pod("a", 0), false, now);
         queue.pop(now);
-        queue.put(pod("a", 1), false, now);
-        assert_eq!(queue.fail("a", Failure::Unschedulable(vec![]), now), Some(State::Backoff));
+        queue.add_or_update(pod("a", 1), false, now);
+        assert_eq!(queue.requeue_failed("a", Failure::Unschedulable(vec![]), now), Some(State::Backoff));
         queue.pop(now);
-        assert_eq!(queue.fail("a", Failure::Unschedulable(vec![]), now), Some(State::Unschedulable));
+        assert_eq!(queue.requeue_failed("a", Failure::Unschedulable(vec![]), now), Some(State::Unschedulable));
     }
 
     #[test]
     fn waiting_does_not_count_as_an_attempt() {
         let (mut queue, now) = (Queue::default(), Instant::now());
-        queue.put(pod("a", 0), false, now);
+        queue.add_or_update(pod("a", 0), false, now);
         let uid = &queue.pop(now).expect("a pod").pod.uid;
-        queue.wait(uid, "VolumeBinding", SECOND, now);
-        assert_eq!(queue.deadline(), Some(now + SECOND));
+        queue.wait_for_plugin(uid, "VolumeBinding", SECOND, now);
+        assert_eq!(queue.next_flush_time(), Some(now + SECOND));
         assert_eq!(queue.take(uid, now).map(|popped| popped.attempts), Some(1));
     }
 
     #[test]
     fn the_first_error_after_a_long_wait_backs_off_briefly() {
         let (mut queue, now) = (Queue::default(), Instant::now());
-        queue.put(pod("a", 0), false, now);
+        queue.add_or_update(pod("a", 0), false, now);
         for failure in [Failure::Unschedulable(vec![]), Failure::Unschedulable(vec![]), Failure::Error] {
             queue.take("a", now);
-            queue.fail("a", failure, now);
+            queue.requeue_failed("a", failure, now);
         }
-        assert_eq!(queue.deadline(), Some(now + SECOND));
+        assert_eq!(queue.next_flush_time(), Some(now + SECOND));
     }
 
     #[test]
@@ -555,10 +560,10 @@ mod tests {
         for (period, expected) in [(0, 1), (30, 30), (900, 900)] {
             let (mut queue, now) = (Queue::default(), Instant::now());
             queue.set_flush_period(period * SECOND);
-            queue.put(pod("a", 0), false, now);
+            queue.add_or_update(pod("a", 0), false, now);
             queue.pop(now);
-            queue.fail("a", Failure::Unschedulable(vec![]), now);
-            assert_eq!(queue.deadline(), Some(now + expected * SECOND));
+            queue.requeue_failed("a", Failure::Unschedulable(vec![]), now);
+            assert_eq!(queue.next_flush_time(), Some(now + expected * SECOND));
         }
     }
 }

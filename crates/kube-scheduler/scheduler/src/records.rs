@@ -18,13 +18,13 @@ const MIN_INTERVAL: Duration = Duration::from_secs(2);
 const BURST: u32 = 8;
 const FILE_SUFFIX: &str = ".decision.json";
 
-pub struct Records {
+pub struct DecisionRecorder {
     writer: SyncSender<Record>,
     /// The rate limiter's clock. Each record advances it by [`MIN_INTERVAL`], up to [`BURST`] intervals ahead of now.
     rate_limit_time: Instant,
 }
 
-impl Records {
+impl DecisionRecorder {
     /// Queues a record for writing. Returns false if the rate limit is reached or the queue is full.
     pub(crate) fn try_record(&mut self, now: Instant, record: impl FnOnce() -> Record) -> bool {
         let rate_limit_time = self.rate_limit_time.max(now) + MIN_INTERVAL;
@@ -37,7 +37,7 @@ impl Records {
 }
 
 /// Starts the thread that writes the records.
-pub fn start(dir: PathBuf) -> anyhow::Result<Records> {
+pub fn start(dir: PathBuf) -> anyhow::Result<DecisionRecorder> {
     fs::create_dir_all(&dir).with_context(|| format!("--record-decisions-dir: failed to create {}", dir.display()))?;
     let (writer, waiting) = sync_channel::<Record>(BURST as usize);
     std::thread::spawn(move || {
@@ -48,7 +48,7 @@ pub fn start(dir: PathBuf) -> anyhow::Result<Records> {
             }
         }
     });
-    Ok(Records { writer, rate_limit_time: Instant::now() })
+    Ok(DecisionRecorder { writer, rate_limit_time: Instant::now() })
 }
 
 fn write(dir: &Path, record: &Record) -> std::io::Result<PathBuf> {
@@ -79,7 +79,7 @@ mod tests {
     #[test]
     fn records_are_rate_limited_after_a_burst() {
         let ((writer, _waiting), now) = (sync_channel(MAX_RECORDS), Instant::now());
-        let mut records = Records { writer, rate_limit_time: now };
+        let mut records = DecisionRecorder { writer, rate_limit_time: now };
         let kept = [0, 1, 100]
             .map(|paces: u32| (0..20).filter(|_| records.try_record(now + MIN_INTERVAL * paces, record)).count());
         assert_eq!(kept, [8, 1, 8]);

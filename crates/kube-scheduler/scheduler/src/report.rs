@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use scheduling::PodInfo;
-use scheduling::devices::Step;
+use scheduling::devices::ClaimStep;
 use scheduling::post_filter::Nomination;
 
 /// The PodScheduled condition and FailedScheduling event of a pod, and the preemption to execute for it.
@@ -18,7 +18,7 @@ pub struct Report {
     /// Pods of lower priority that lose their nomination to the same node.
     pub demoted: Vec<Arc<PodInfo>>,
     /// A ResourceClaim to deallocate. The result of that write goes to `Core::claims_written`.
-    pub release: Option<Step>,
+    pub release: Option<ClaimStep>,
 }
 
 impl Report {

@@ -16,7 +16,7 @@ use tokio_util::task::TaskTracker;
 use crate::core::{Binding, Core, Effect, GroupResult};
 use crate::devices::ClaimWrites;
 use crate::pod_groups::extender_rounds::ExtenderRounds;
-use crate::slots::{HeldSlots, Slots};
+use crate::slots::{HeldSlots, WriteSlots};
 use crate::writer::{BindResult, Writer};
 
 /// The maximum number of concurrent writes for the members of one pod group.
@@ -85,14 +85,14 @@ pub async fn run(shared: Arc<Shared>, writer: Arc<Writer>, token: CancellationTo
 /// Returns the next effect with its write slots, or else when to try again.
 fn next_effect(shared: &Shared) -> Result<(Effect, HeldSlots), Option<Instant>> {
     let (mut core, now) = (shared.core.lock(), now());
-    let Some(effect) = core.step(now) else {
-        return Err(core.deadline().into_iter().chain(core.queue.slots.deadline(now)).min());
+    let Some(effect) = core.run_next_cycle(now) else {
+        return Err(core.next_wakeup().into_iter().chain(core.queue.slots.next_blocked_at(now)).min());
     };
-    let slots = take_slots(&mut core.queue.slots, &effect, now);
+    let slots = take_write_slots(&mut core.queue.slots, &effect, now);
     Ok((effect, slots))
 }
 
-fn take_slots(slots: &mut Slots, effect: &Effect, now: Instant) -> HeldSlots {
+fn take_write_slots(slots: &mut WriteSlots, effect: &Effect, now: Instant) -> HeldSlots {
     let pod = match effect {
         Effect::Bind(binding) => &binding.pod,
         Effect::Report(report) => &report.pod,
@@ -139,7 +139,7 @@ async fn execute(shared: &Shared, writer: &Writer, effect: Effect) {
     match effect {
         Effect::Report(report) => {
             let begun = Instant::now();
-            let evicted = writer.report(&report).await;
+            let evicted = writer.report_failure(&report).await;
             if !report.victims.is_empty() {
                 shared.core.lock().metrics.record_eviction(evicted, begun.elapsed());
             }
@@ -155,7 +155,7 @@ async fn execute(shared: &Shared, writer: &Writer, effect: Effect) {
             let Err(why) = writer.bind_volumes(&selection).await else { return };
             let report = shared.update(|core| core.volume_binding_failed(&selection, &why, now()));
             if let Some(report) = report {
-                writer.report(&report).await;
+                writer.report_failure(&report).await;
             }
         }
         Effect::Group(GroupResult { group, effects, failure }) => {

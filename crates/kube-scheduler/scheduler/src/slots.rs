@@ -13,11 +13,11 @@ use std::time::{Duration, Instant};
 const MAX_WRITES: usize = 208 + RESERVED_SLOTS;
 /// The slots that are reserved for namespaces without a write in progress.
 const RESERVED_SLOTS: usize = 256;
-const SHARE_FACTOR: usize = 8;
-const SLOW_WRITE: Duration = Duration::from_secs(1);
+const NAMESPACE_SHARE_FACTOR: usize = 8;
+const SLOW_WRITE_THRESHOLD: Duration = Duration::from_secs(1);
 
 #[derive(Debug, Default)]
-pub struct Slots {
+pub struct WriteSlots {
     /// The start times of each namespace's writes, oldest first. No list is empty.
     by_namespace: BTreeMap<Box<str>, Vec<Instant>>,
     in_use: usize,
@@ -31,7 +31,7 @@ pub struct HeldSlots {
     since: Instant,
 }
 
-impl Slots {
+impl WriteSlots {
     pub fn take(&mut self, namespace: &str, count: usize, now: Instant) -> HeldSlots {
         self.by_namespace.entry(namespace.into()).or_default().extend(std::iter::repeat_n(now, count));
         self.in_use += count;
@@ -48,29 +48,29 @@ impl Slots {
         self.in_use -= count;
     }
 
-    pub fn free(&self) -> usize {
+    pub fn free_count(&self) -> usize {
         MAX_WRITES.saturating_sub(self.in_use)
     }
 
     pub(crate) fn has_slot_for(&self, namespace: &str) -> bool {
         self.by_namespace
             .get(namespace)
-            .map_or(self.free() > 0, |start_times| start_times.len() < self.namespace_limit())
+            .map_or(self.free_count() > 0, |start_times| start_times.len() < self.namespace_limit())
     }
 
     fn namespace_limit(&self) -> usize {
-        SHARE_FACTOR * self.free().saturating_sub(RESERVED_SLOTS)
+        NAMESPACE_SHARE_FACTOR * self.free_count().saturating_sub(RESERVED_SLOTS)
     }
 
     /// Whether a namespace has no free slot and a slow write, so that the pods of others may go first.
     pub(crate) fn is_blocked(&self, namespace: &str, now: Instant) -> bool {
-        self.by_namespace.get(namespace).is_some_and(|start_times| start_times[0] + SLOW_WRITE <= now)
+        self.by_namespace.get(namespace).is_some_and(|start_times| start_times[0] + SLOW_WRITE_THRESHOLD <= now)
             && !self.has_slot_for(namespace)
     }
 
     /// When the next namespace will count as blocked, unless a write finishes first.
-    pub fn deadline(&self, now: Instant) -> Option<Instant> {
+    pub fn next_blocked_at(&self, now: Instant) -> Option<Instant> {
         let full = self.by_namespace.iter().filter(|(_, start_times)| start_times.len() >= self.namespace_limit());
-        full.map(|(_, start_times)| start_times[0] + SLOW_WRITE).filter(|at| *at > now).min()
+        full.map(|(_, start_times)| start_times[0] + SLOW_WRITE_THRESHOLD).filter(|at| *at > now).min()
     }
 }

@@ -10,8 +10,8 @@ use api::volumes::{SELECTED_NODE, claim_ref, is_bound, selected_node, volume_nam
 use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim};
 use kube::Resource as _;
 use scheduling::key::Key;
-use scheduling::plugins::volume_binding::{Match, matches};
-use scheduling::storage::{Claims, Storage};
+use scheduling::plugins::volume_binding::{PvcPvPair, matching_pvs};
+use scheduling::storage::{PvcBindingState, Storage};
 use scheduling::{PodInfo, Snapshot};
 
 use crate::profiles::Profiles;
@@ -34,7 +34,7 @@ pub struct VolumeSelection {
 
 impl VolumeSelection {
     /// Writes only the pod's `status.nominatedNodeName`.
-    pub(crate) fn of_node(pod: Arc<PodInfo>, node: Arc<str>) -> Self {
+    pub(crate) fn nomination_only(pod: Arc<PodInfo>, node: Arc<str>) -> Self {
         VolumeSelection { pod, node, volumes: Vec::new(), claims: Vec::new(), versions: Vec::new() }
     }
 }
@@ -53,7 +53,7 @@ impl AssumedPvcs {
         pod: Arc<PodInfo>,
         node: Arc<str>,
         mut unbound: Vec<Box<str>>,
-        found: Vec<Match>,
+        found: Vec<PvcPvPair>,
     ) -> VolumeSelection {
         unbound.retain(|name| !has_match(&found, name));
         let mut select = |name: &str| {
@@ -68,7 +68,7 @@ impl AssumedPvcs {
     }
 
     /// Returns the version to restore if the write of the selected node fails.
-    pub fn original(&self, key: &Key) -> Option<Arc<PersistentVolumeClaim>> {
+    pub fn original_pvc(&self, key: &Key) -> Option<Arc<PersistentVolumeClaim>> {
         self.originals.get(key).cloned()
     }
 
@@ -96,7 +96,7 @@ pub(crate) struct SimulatedBindings {
 impl SimulatedBindings {
     pub fn apply(profiles: &Profiles, snapshot: &mut Snapshot, pod: &PodInfo, node: &str) -> Self {
         let mut original_pvcs = Vec::new();
-        if let Claims::Unbound(unbound) = pvc_status(profiles, &snapshot.storage, pod) {
+        if let PvcBindingState::Unbound(unbound) = pvc_status(profiles, &snapshot.storage, pod) {
             let found = find_matching_pvs(snapshot, pod, node);
             for name in unbound.into_iter().filter(|name| !has_match(&found, name)) {
                 let key = (pod.namespace.clone(), name);
@@ -114,8 +114,8 @@ impl SimulatedBindings {
 }
 
 /// Returns whether the pod must wait for PVCs. It never does in a profile without VolumeBinding.
-pub(crate) fn pvc_status(profiles: &Profiles, storage: &Storage, pod: &PodInfo) -> Claims {
-    if profiles.binds_volumes(pod) { storage.claims_of(pod) } else { Claims::Bound }
+pub(crate) fn pvc_status(profiles: &Profiles, storage: &Storage, pod: &PodInfo) -> PvcBindingState {
+    if profiles.binds_volumes(pod) { storage.claims_of(pod) } else { PvcBindingState::Bound }
 }
 
 /// Returns the name of each PVC of the pod with the name of its PV, for `preBind` to verify.
@@ -128,8 +128,8 @@ pub(crate) fn bound_pvs(profiles: &Profiles, storage: &Storage, pod: &PodInfo) -
 }
 
 /// Finds existing PVs on `node` for the pod's unbound PVCs.
-pub(crate) fn find_matching_pvs(snapshot: &Snapshot, pod: &PodInfo, node: &str) -> Vec<Match> {
-    snapshot.node(node).map(|node| matches(&snapshot.storage, pod, node)).unwrap_or_default()
+pub(crate) fn find_matching_pvs(snapshot: &Snapshot, pod: &PodInfo, node: &str) -> Vec<PvcPvPair> {
+    snapshot.node(node).map(|node| matching_pvs(&snapshot.storage, pod, node)).unwrap_or_default()
 }
 
 /// Restores assumed PVs, except those that the informer has updated since.
@@ -141,8 +141,8 @@ pub(crate) fn revert_pvs(storage: &mut Storage, pvs: &AssumedPvs) {
     }
 }
 
-fn assume_pvs(storage: &mut Storage, found: Vec<Match>) -> AssumedPvs {
-    let assume = |(pvc, original): Match| {
+fn assume_pvs(storage: &mut Storage, found: Vec<PvcPvPair>) -> AssumedPvs {
+    let assume = |(pvc, original): PvcPvPair| {
         let mut assumed = PersistentVolume::clone(&original);
         assumed.spec.get_or_insert_default().claim_ref = Some(pvc.object_ref(&()));
         let assumed = Arc::new(assumed);
@@ -160,7 +160,7 @@ fn select_node(storage: &mut Storage, key: &Key, node: &str) -> Option<Arc<Persi
     Some(original)
 }
 
-fn has_match(found: &[Match], pvc_name: &str) -> bool {
+fn has_match(found: &[PvcPvPair], pvc_name: &str) -> bool {
     found.iter().any(|(pvc, _)| pvc.metadata.name.as_deref() == Some(pvc_name))
 }
 
@@ -186,7 +186,7 @@ mod tests {
             let key = ("default".into(), "data".into());
             assumed.update(&mut storage, &key, Some(pvc()));
             let selection = assumed.assume(&mut storage, pod("p", 0, 0), "a".into(), vec!["data".into()], Vec::new());
-            assert_eq!((selection.versions, assumed.original(&key)), (vec![Some("7".to_owned())], Some(pvc())));
+            assert_eq!((selection.versions, assumed.original_pvc(&key)), (vec![Some("7".to_owned())], Some(pvc())));
             let selected = storage.claims[&key].clone();
             assert!(selected_node(&selected).is_some());
             if was_written {

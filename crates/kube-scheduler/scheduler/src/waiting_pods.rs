@@ -8,7 +8,7 @@ use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use scheduling::storage::{Claims, Storage};
+use scheduling::storage::{PvcBindingState, Storage};
 use scheduling::{PodInfo, Snapshot};
 
 use crate::metrics::Metrics;
@@ -102,7 +102,7 @@ impl WaitingPods {
         let timed_out = now >= waiting.since + profiles.get(pod)?.bind_timeout;
         match &waiting.failed_pvc {
             Some(pvc) => Some(format!("provisioning failed for PVC {pvc:?}")),
-            None if timed_out && volumes::pvc_status(profiles, storage, pod) != Claims::Bound => {
+            None if timed_out && volumes::pvc_status(profiles, storage, pod) != PvcBindingState::Bound => {
                 Some("context deadline exceeded".to_owned())
             }
             None => None,

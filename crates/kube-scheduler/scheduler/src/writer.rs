@@ -7,7 +7,7 @@ use std::collections::HashMap;
 
 use api::volumes::{BY_CONTROLLER, SELECTED_NODE};
 use client::Recorder;
-use client::rate::Rate;
+use client::rate::RateLimiter;
 use client::recorder::{Action, Type};
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1 as core;
@@ -29,7 +29,7 @@ const MAX_EVENT_NOTE: usize = 1024;
 pub struct Writer {
     pub(crate) client: kube::Client,
     recorders: HashMap<Box<str>, Recorder>,
-    rate: Option<Rate>,
+    rate: Option<RateLimiter>,
     pub extenders: Extenders,
 }
 
@@ -43,7 +43,7 @@ pub enum BindResult {
 }
 
 impl Writer {
-    pub fn new<'a>(client: kube::Client, schedulers: impl Iterator<Item = &'a str>, rate: Option<Rate>) -> Self {
+    pub fn new<'a>(client: kube::Client, schedulers: impl Iterator<Item = &'a str>, rate: Option<RateLimiter>) -> Self {
         let recorder =
             |name| Recorder::new(client.clone(), name, Some(&format!("{name}-{}", daemon::flags::host_name())));
         let recorders = schedulers.map(|name| (name.into(), recorder(name))).collect();
@@ -131,7 +131,7 @@ impl Writer {
     /// Reports a failed attempt, evicts its victims, and clears the nominated node of the pods that lose theirs.
     ///
     /// Returns false if an eviction failed.
-    pub async fn report(&self, report: &Report) -> bool {
+    pub async fn report_failure(&self, report: &Report) -> bool {
         let (pod, mut evicted) = (&report.pod, true);
         self.event(pod, pod, Type::Warning, "FailedScheduling", report.message.clone());
         for victim in &report.victims {

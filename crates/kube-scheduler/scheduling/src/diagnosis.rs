@@ -45,7 +45,7 @@ impl Diagnosis {
         match &self.pre_filter {
             Some(rejection) => text += &format!(" {rejection}."),
             None => {
-                let entries = self.histogram();
+                let entries = self.reason_counts();
                 if !entries.is_empty() {
                     text += &format!(" {}.", entries.join(", "));
                 }
@@ -55,7 +55,7 @@ impl Diagnosis {
     }
 
     /// Lines such as `2 Insufficient cpu`, ordered as text, like upstream's.
-    fn histogram(&self) -> Vec<String> {
+    fn reason_counts(&self) -> Vec<String> {
         let mut counts: BTreeMap<&str, usize> = BTreeMap::new();
         for (_, rejection, nodes) in &self.runs {
             for reason in &rejection.reasons {
@@ -72,12 +72,12 @@ impl Diagnosis {
     }
 
     /// Returns the rejection of the node at this index, if there is one.
-    pub fn of(&self, at: usize) -> Option<NodeDiagnosis<'_>> {
+    pub fn for_node(&self, at: usize) -> Option<NodeDiagnosis<'_>> {
         self.rejected().find(|n| n.at == at)
     }
 
     pub fn rejected(&self) -> impl Iterator<Item = NodeDiagnosis<'_>> {
-        self.groups().flat_map(|(plugin, rejection, nodes)| {
+        self.rejection_groups().flat_map(|(plugin, rejection, nodes)| {
             nodes.iter().map(move |at| NodeDiagnosis { at: *at as usize, plugin, rejection })
         })
     }
@@ -87,15 +87,15 @@ impl Diagnosis {
     }
 
     /// Returns the indexes of the rejected nodes on which preemption might help.
-    pub fn resolvable(&self) -> Vec<u32> {
-        self.groups()
+    pub fn resolvable_nodes(&self) -> Vec<u32> {
+        self.rejection_groups()
             .filter(|(_, rejection, _)| rejection.resolvable)
             .map(|(.., nodes)| nodes)
             .collect::<Vec<_>>()
             .concat()
     }
 
-    fn groups(&self) -> impl Iterator<Item = (&'static str, &Rejection, &[u32])> {
+    fn rejection_groups(&self) -> impl Iterator<Item = (&'static str, &Rejection, &[u32])> {
         let mut rest = &self.nodes[..];
         self.runs.iter().map(move |(plugin, rejection, count)| {
             (*plugin, &**rejection, rest.split_off(..*count).expect("the runs count the nodes"))

@@ -11,11 +11,11 @@ use crate::pod::PodInfo;
 use crate::post_filter::Nomination;
 use crate::profile::Profile;
 use crate::rejection::Rejection;
-use crate::schedule::{search, select};
+use crate::schedule::{run_filter_phase, select};
 use crate::snapshot::Snapshot;
-use crate::storage::Claims;
+use crate::storage::PvcBindingState;
 
-const PERCENTAGE: &str = "percentageOfNodesToScore";
+const PERCENTAGE_SETTING: &str = "percentageOfNodesToScore";
 
 /// The name of a plugin or setting, and its message.
 pub type Reason = (&'static str, String);
@@ -52,7 +52,7 @@ pub fn explain(profile: &Profile, snapshot: &Snapshot, pod: &PodInfo, seed: Opti
     let pod = &PodInfo { node_name: Box::default(), ..pod.clone() };
     let cycle = Cycle { snapshot, pod };
     let mut explanation = run_filters(profile, cycle);
-    let (found, mut attempt) = search(profile, cycle, seed.unwrap_or_default());
+    let (found, mut attempt) = run_filter_phase(profile, cycle, seed.unwrap_or_default());
     explanation.explain_nomination(cycle, &found);
     match seed {
         Some(seed) if !found.is_empty() => explanation.explain_selection(profile, cycle, &found, seed),
@@ -80,7 +80,7 @@ impl Explanation {
             if is_taken { "nominated for the pod, so no other node is evaluated" } else { "nominated for the pod" };
         self.nodes[at].remarks.push(("nominatedNodeName", why.to_owned()));
         self.nodes[at].is_chosen = is_taken;
-        if is_taken && snapshot.storage.claims_of(pod) != Claims::Bound {
+        if is_taken && snapshot.storage.claims_of(pod) != PvcBindingState::Bound {
             self.anywhere.push((volume_binding::NAME, "the pod's PVCs are not bound yet".to_owned()));
         }
     }
@@ -93,7 +93,7 @@ impl Explanation {
                 "each scheduling cycle scores a varying subset of {found} of the {} feasible nodes",
                 feasible.len()
             );
-            self.anywhere.push((PERCENTAGE, why));
+            self.anywhere.push((PERCENTAGE_SETTING, why));
         }
     }
 
@@ -110,7 +110,7 @@ impl Explanation {
                 }
                 false if is_nominated => Some(("nominatedNodeName", "not evaluated".to_owned())),
                 false => Some((
-                    PERCENTAGE,
+                    PERCENTAGE_SETTING,
                     format!("not evaluated: the search stopped after {} feasible nodes", found.len()),
                 )),
             });
@@ -227,11 +227,13 @@ mod tests {
             let nodes = explain(&profile, &snapshot, &pod, Some(seed)).nodes;
             assert_eq!((&nodes[0].node, nodes[0].is_chosen), (&chosen, true));
             let preferred = nodes.iter().find(|result| &*result.node == "n150").expect("all are told of");
-            assert!(preferred.is_chosen || (preferred.scores.is_empty() && preferred.remarks[0].0 == PERCENTAGE));
+            assert!(
+                preferred.is_chosen || (preferred.scores.is_empty() && preferred.remarks[0].0 == PERCENTAGE_SETTING)
+            );
             missed += usize::from(!preferred.is_chosen);
         }
         assert!((1..8).contains(&missed), "{missed}");
-        assert_eq!(explain(&profile, &snapshot, &pod, None).anywhere[0].0, PERCENTAGE);
+        assert_eq!(explain(&profile, &snapshot, &pod, None).anywhere[0].0, PERCENTAGE_SETTING);
     }
 
     #[test]

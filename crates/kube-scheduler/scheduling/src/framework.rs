@@ -53,7 +53,7 @@ pub trait Filter: Send + Sync {
 
     /// Whether the result depends only on the node, its pods and the fields that [`PodInfo::has_same_requirements`]
     /// compares. It can then be cached.
-    fn is_local(&self) -> bool {
+    fn is_node_local(&self) -> bool {
         false
     }
 
@@ -64,7 +64,7 @@ pub trait Filter: Send + Sync {
     fn remove_pod(&mut self, _pod: &PodInfo, _node: &NodeInfo) {}
 
     /// Returns the pod counts to cache for equivalent pods: see [`CachedCounts`].
-    fn into_counts(self: Box<Self>) -> Option<Box<dyn Any + Send>> {
+    fn into_cached_counts(self: Box<Self>) -> Option<Box<dyn Any + Send>> {
         None
     }
 }
@@ -74,7 +74,7 @@ pub trait Score: Send + Sync {
     fn score(&self, node: &NodeInfo) -> i64;
 
     /// Like [`Filter::is_node_local`], for the score before normalization.
-    fn is_local(&self) -> bool {
+    fn is_node_local(&self) -> bool {
         false
     }
 
@@ -82,7 +82,7 @@ pub trait Score: Send + Sync {
     fn normalize(&self, _nodes: &[&NodeInfo], _scores: &mut [i64]) {}
 
     /// Returns the pod counts to cache for equivalent pods: see [`CachedCounts`].
-    fn into_counts(self: Box<Self>) -> Option<Box<dyn Any + Send>> {
+    fn into_cached_counts(self: Box<Self>) -> Option<Box<dyn Any + Send>> {
         None
     }
 }
@@ -105,7 +105,7 @@ pub trait Plugin: Send + Sync {
     }
 
     /// `queueSort`: pods with a higher rank are tried first, and among equals the one that has waited longest.
-    fn rank(&self, _pod: &PodInfo) -> i64 {
+    fn queue_rank(&self, _pod: &PodInfo) -> i64 {
         0
     }
 
@@ -143,7 +143,7 @@ pub trait Plugin: Send + Sync {
     }
 
     /// The queueing hint: whether `event` may make a pod schedulable that this plugin rejected.
-    fn hint(&self, _pod: &PodInfo, _event: Event<'_>) -> bool {
+    fn queueing_hint(&self, _pod: &PodInfo, _event: Event<'_>) -> bool {
         true
     }
 }

@@ -11,7 +11,7 @@ use serde::{Deserialize, Serialize};
 const MAX_LINEAR_SCAN: usize = 32;
 
 /// Hashes annotations. Only extenders read them, so the scheduler needs only to detect changes.
-pub fn digest(annotations: Option<&BTreeMap<String, String>>) -> u64 {
+pub fn hash_annotations(annotations: Option<&BTreeMap<String, String>>) -> u64 {
     annotations.map_or(0, |all| BuildHasherDefault::<DefaultHasher>::new().hash_one(all))
 }
 

@@ -47,5 +47,5 @@ pub use pod::PodInfo;
 pub use profile::Profile;
 pub use rejection::Rejection;
 pub use result_cache::ResultCache;
-pub use schedule::{Decision, Outcome, candidates, schedule};
+pub use schedule::{Decision, Outcome, find_candidates, schedule};
 pub use snapshot::Snapshot;

@@ -11,7 +11,7 @@ pub fn inline(volume: &Volume, namespace: &str) -> Option<(String, String)> {
 }
 
 /// Returns the driver and the handle of a CSI or in-tree PV.
-pub fn persistent(volume: &PersistentVolume) -> Option<(&str, String)> {
+pub fn pv_driver_and_handle(volume: &PersistentVolume) -> Option<(&str, String)> {
     match csi_translation::source(volume).ok()?? {
         Cow::Borrowed(csi) => Some((&csi.driver, csi.volume_handle.clone())),
         Cow::Owned(csi) => Some((Plugin::of_pv(volume)?.driver(), csi.volume_handle)),

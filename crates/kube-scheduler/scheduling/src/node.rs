@@ -9,7 +9,7 @@ use std::sync::Arc;
 use k8s_openapi::api::core::v1 as core;
 use serde::{Deserialize, Serialize};
 
-use crate::labels::{Labels, digest};
+use crate::labels::{Labels, hash_annotations};
 use crate::pod::{PodInfo, normalized_image};
 use crate::resources::{PODS, Resources};
 use crate::taints::Taint;
@@ -51,8 +51,8 @@ impl NodeInfo {
         NodeInfo {
             name: node.metadata.name.as_deref().unwrap_or_default().into(),
             labels: Labels::from(node.metadata.labels.as_ref()),
-            annotations: digest(node.metadata.annotations.as_ref()),
-            taints: taints.chain(Taint::of_shutdown(node)).collect(),
+            annotations: hash_annotations(node.metadata.annotations.as_ref()),
+            taints: taints.chain(Taint::for_node_shutdown(node)).collect(),
             unschedulable: spec.and_then(|s| s.unschedulable).unwrap_or(false),
             allocatable: resources,
             allowed_pods,

@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::disks::Disk;
 use crate::extended_resources::{ExtendedRequest, extended_requests};
-use crate::labels::{Labels, digest};
+use crate::labels::{Labels, hash_annotations};
 use crate::ports::HostPort;
 use crate::resources::Requests;
 use crate::selector::{NodeTerm, Selector};
@@ -114,7 +114,7 @@ pub struct NodeAffinity {
 }
 
 impl NodeAffinity {
-    pub fn admits(&self, name: &str, labels: &Labels) -> bool {
+    pub fn matches_node(&self, name: &str, labels: &Labels) -> bool {
         self.selector.matches(labels)
             && self.required.as_ref().is_none_or(|terms| terms.iter().any(|t| t.matches(name, labels)))
     }
@@ -190,7 +190,7 @@ impl PodInfo {
             preempted: terminating && is_preempted(status),
             finished: status.and_then(|s| s.phase.as_deref()).is_some_and(|p| p == "Succeeded" || p == "Failed"),
             is_recorded: pod.metadata.annotations.as_ref().is_some_and(|all| all.contains_key(RECORD_ANNOTATION)),
-            annotations: digest(pod.metadata.annotations.as_ref()),
+            annotations: hash_annotations(pod.metadata.annotations.as_ref()),
             generation: pod.metadata.generation,
             waiting: unscheduled_condition(status),
             namespace,
@@ -198,8 +198,8 @@ impl PodInfo {
         }
     }
 
-    pub fn admits_node(&self, name: &str, labels: &Labels) -> bool {
-        self.node_affinity.as_ref().is_none_or(|affinity| affinity.admits(name, labels))
+    pub fn matches_node_affinity(&self, name: &str, labels: &Labels) -> bool {
+        self.node_affinity.as_ref().is_none_or(|affinity| affinity.matches_node(name, labels))
     }
 
     pub fn may_claim_devices(&self) -> bool {

@@ -14,7 +14,7 @@ use crate::selector::Selector;
 pub(crate) type NodeCounts = HashMap<Box<str>, u32>;
 
 static NO_NODES: LazyLock<NodeCounts> = LazyLock::new(NodeCounts::new);
-const WITH_AFFINITY: u64 = 0;
+const AFFINITY_INDEX_KEY: u64 = 0;
 
 #[derive(Clone, Debug, Default)]
 pub(crate) struct PodIndex(HashMap<u64, NodeCounts>);
@@ -41,11 +41,11 @@ impl PodIndex {
     }
 
     pub fn with_affinity(&self) -> &NodeCounts {
-        self.0.get(&WITH_AFFINITY).unwrap_or(&NO_NODES)
+        self.0.get(&AFFINITY_INDEX_KEY).unwrap_or(&NO_NODES)
     }
 
     /// Returns a superset of the nodes with matching pods, or `None` if the selector requires no specific label value.
-    pub fn selected(&self, namespace: &str, selector: &Selector) -> Option<&NodeCounts> {
+    pub fn nodes_for_selector(&self, namespace: &str, selector: &Selector) -> Option<&NodeCounts> {
         let each = selector.equalities().map(|label| self.0.get(&label_key(namespace, label)).unwrap_or(&NO_NODES));
         each.min_by_key(|nodes| nodes.len())
     }
@@ -53,7 +53,7 @@ impl PodIndex {
 
 fn index_keys(pod: &PodInfo) -> impl Iterator<Item = u64> {
     let labels = pod.labels.iter().map(|label| label_key(&pod.namespace, label));
-    labels.chain(pod.pod_affinity.is_some().then_some(WITH_AFFINITY))
+    labels.chain(pod.pod_affinity.is_some().then_some(AFFINITY_INDEX_KEY))
 }
 
 fn label_key(namespace: &str, label: (&str, &str)) -> u64 {
@@ -75,10 +75,11 @@ mod tests {
         let mut pod_index = PodIndex::default();
         [("a", "x"), ("a", "x"), ("b", "y")].iter().for_each(|(node, app)| pod_index.add(node, &of(app)));
         let selector = Selector::equal_to([("tier", "web"), ("app", "x")]);
-        let nodes =
-            |pod_index: &PodIndex, namespace: &str| pod_index.selected(namespace, &selector).map(NodeCounts::len);
+        let nodes = |pod_index: &PodIndex, namespace: &str| {
+            pod_index.nodes_for_selector(namespace, &selector).map(NodeCounts::len)
+        };
         assert_eq!((nodes(&pod_index, "default"), nodes(&pod_index, "other")), (Some(1), Some(0)));
-        assert_eq!(pod_index.selected("default", &Selector::default().and("app", "x", false)), None);
+        assert_eq!(pod_index.nodes_for_selector("default", &Selector::default().and("app", "x", false)), None);
         pod_index.remove("a", &of("x"));
         assert_eq!(nodes(&pod_index, "default"), Some(1));
         [("a", "x"), ("b", "y")].iter().for_each(|(node, app)| pod_index.remove(node, &of(app)));

@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use jiff::Timestamp;
 
-use crate::devices::Step;
+use crate::devices::ClaimStep;
 use crate::pod::PodInfo;
 
 /// What a `postFilter` plugin decided for a pod that fits on no node.
@@ -21,7 +21,7 @@ pub struct PostFilter {
     /// All preemption candidates, in no particular order. Extenders choose among them.
     pub candidates: Vec<Arc<Candidate>>,
     /// A ResourceClaim to deallocate.
-    pub release: Option<Step>,
+    pub release: Option<ClaimStep>,
     /// Whether this counts in `scheduler_preemption_attempts_total`.
     pub attempted: bool,
 }
@@ -41,12 +41,12 @@ pub struct Candidate {
     pub node: Arc<str>,
     /// The pods to evict, the most important first.
     pub victims: Vec<Arc<PodInfo>>,
-    cost: Cost,
+    cost: PreemptionCost,
 }
 
 /// The cost of a preemption. Fields are compared in order, as upstream does, and lower is better.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-struct Cost {
+struct PreemptionCost {
     pdb_violations: usize,
     highest_priority: i32,
     priority_sum: i64,
@@ -59,7 +59,7 @@ impl Candidate {
     /// `violations` is the number of victims whose eviction violates a PodDisruptionBudget.
     pub fn new(node: Arc<str>, mut victims: Vec<Arc<PodInfo>>, violations: usize) -> Self {
         victims.sort_by(more_important_first);
-        let cost = Cost {
+        let cost = PreemptionCost {
             pdb_violations: violations,
             highest_priority: victims.first().map_or(i32::MIN, |v| v.priority),
             // The offset makes every term positive, so that more victims of negative priority still cost more.
@@ -96,7 +96,7 @@ impl Candidate {
 }
 
 /// Picks the candidate with the lowest cost, or the first of equals. Upstream calls this `pickOneNodeForPreemption`.
-pub fn best(candidates: &[Arc<Candidate>]) -> Option<Arc<Candidate>> {
+pub fn best_candidate(candidates: &[Arc<Candidate>]) -> Option<Arc<Candidate>> {
     candidates.iter().min_by_key(|candidate| &candidate.cost).cloned()
 }
 
@@ -124,7 +124,7 @@ mod tests {
             (candidate("worse", &[5, 4], 0), candidate("better", &[5, 1], 0)),
             (candidate("worse", &[-5, -5], 0), candidate("better", &[-5], 0)),
         ] {
-            assert_eq!(&*best(&[worse, better]).expect("a candidate").node, "better");
+            assert_eq!(&*best_candidate(&[worse, better]).expect("a candidate").node, "better");
         }
     }
 }

@@ -81,7 +81,7 @@ pub struct Profile {
     pub device_timeout: Duration,
     pub(crate) version: Version,
     plugins: Vec<NamedPlugin>,
-    /// For each [`ExtensionPoint`], the indexes into `plugins` and the weights.
+    /// For each [`Point`], the indexes into `plugins` and the weights.
     points: [Vec<(usize, i64)>; Point::ALL.len()],
 }
 
@@ -94,7 +94,7 @@ impl Profile {
     pub fn with_features(config: &ProfileConfig, features: Features) -> Result<Self, ProfileError> {
         let scores_capacity = features.is_on(Gate::StorageCapacityScoring);
         let row = |row: &Row| {
-            if scores_capacity && row.name == volume_binding::NAME { volume_binding::scoring::ROW } else { *row }
+            if scores_capacity && row.name == volume_binding::NAME { volume_binding::scoring::PLUGIN_ROW } else { *row }
         };
         Self::from_table(config, &Vec::from_iter(TABLE.iter().map(row)), features)
     }
@@ -151,7 +151,7 @@ impl Profile {
         self.points[point as usize].iter().map(|(at, _)| &self.plugins[*at])
     }
 
-    pub fn has(&self, point: Point, plugin: &str) -> bool {
+    pub fn has_plugin(&self, point: Point, plugin: &str) -> bool {
         self.plugins_at(point).any(|own| own.name == plugin)
     }
 
@@ -186,8 +186,8 @@ impl Profile {
     }
 
     /// Whether `event` may make a pod schedulable that `plugin` rejected.
-    pub fn hint(&self, plugin: &str, pod: &PodInfo, event: Event<'_>) -> bool {
-        self.plugins.iter().any(|p| p.name == plugin && p.hint(pod, event))
+    pub fn queueing_hint(&self, plugin: &str, pod: &PodInfo, event: Event<'_>) -> bool {
+        self.plugins.iter().any(|p| p.name == plugin && p.queueing_hint(pod, event))
     }
 }
 

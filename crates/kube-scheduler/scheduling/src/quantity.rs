@@ -5,16 +5,16 @@ use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
 
 /// Returns the quantity in whole units, such as bytes or devices.
 pub fn value(quantity: &Quantity) -> i64 {
-    read(quantity).value()
+    parse_or_zero(quantity).value()
 }
 
 /// Returns the quantity in thousandths, such as milli-CPU.
 pub fn milli_value(quantity: &Quantity) -> i64 {
-    read(quantity).milli_value()
+    parse_or_zero(quantity).milli_value()
 }
 
 /// A malformed quantity counts as zero. The API server validates quantities, and errors cannot be reported here.
-fn read(quantity: &Quantity) -> api::quantity::Quantity {
+fn parse_or_zero(quantity: &Quantity) -> api::quantity::Quantity {
     quantity.0.parse().unwrap_or_default()
 }
 

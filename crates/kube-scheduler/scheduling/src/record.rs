@@ -5,7 +5,7 @@ use serde::{Deserialize, Serialize};
 use crate::pod::PodInfo;
 use crate::profile::Profile;
 use crate::result_cache::ResultCache;
-use crate::schedule::{Outcome, candidates, schedule};
+use crate::schedule::{Outcome, find_candidates, schedule};
 use crate::snapshot::Snapshot;
 
 #[derive(Debug, Deserialize, Serialize)]
@@ -29,7 +29,7 @@ impl Record {
     /// Repeats the decision, and describes it in the format of `outcome`.
     pub fn replay(&self, profile: &Profile) -> String {
         let decision = match self.is_shared {
-            true => candidates(profile, &self.snapshot, &self.pod, self.seed, &mut ResultCache::default()),
+            true => find_candidates(profile, &self.snapshot, &self.pod, self.seed, &mut ResultCache::default()),
             false => schedule(profile, &self.snapshot, &self.pod, self.seed),
         };
         describe(&decision.outcome)

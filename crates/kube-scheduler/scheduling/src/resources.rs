@@ -17,7 +17,7 @@ pub const PODS: &str = "pods";
 const DEFAULT_MILLI_CPU: i64 = 100;
 const DEFAULT_MEMORY: i64 = 200 * 1024 * 1024;
 
-type List = BTreeMap<String, Quantity>;
+type ResourceList = BTreeMap<String, Quantity>;
 
 /// Amounts by resource. CPU is in thousandths of a core.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize, Serialize)]
@@ -29,7 +29,7 @@ pub struct Resources {
 }
 
 impl Resources {
-    pub fn new(list: Option<&List>) -> Self {
+    pub fn new(list: Option<&ResourceList>) -> Self {
         let mut resources = Resources::default();
         for (name, quantity) in list.into_iter().flatten() {
             let amount = if name == CPU { milli_value(quantity) } else { value(quantity) };
@@ -76,7 +76,7 @@ impl Resources {
         self.scalars.retain(|_, amount| *amount != 0);
     }
 
-    fn raise_to(&mut self, other: &Resources) {
+    fn set_max(&mut self, other: &Resources) {
         self.combine(other, i64::max);
     }
 
@@ -90,7 +90,7 @@ impl Resources {
         }
     }
 
-    fn or_defaults(mut self, list: Option<&List>) -> Self {
+    fn or_defaults(mut self, list: Option<&ResourceList>) -> Self {
         let names = |name| list.is_some_and(|l| l.contains_key(name));
         if !names(CPU) {
             self.milli_cpu = DEFAULT_MILLI_CPU;
@@ -152,14 +152,14 @@ fn pod_requests(pod: &core::Pod, with_defaults: bool) -> Resources {
         if container.restart_policy.as_deref() == Some("Always") {
             total.add(&requests);
             sidecars.add(&requests);
-            peak.raise_to(&sidecars);
+            peak.set_max(&sidecars);
         } else {
             let mut here = sidecars.clone();
             here.add(&requests);
-            peak.raise_to(&here);
+            peak.set_max(&here);
         }
     }
-    total.raise_to(&peak);
+    total.set_max(&peak);
     override_with_pod_level(&mut total, pod_level, pod);
     total.add(&Resources::new(spec.overhead.as_ref()));
     total
@@ -170,12 +170,12 @@ fn pod_requests(pod: &core::Pod, with_defaults: bool) -> Resources {
 fn effective_requests(
     pod: &core::Pod,
     requested: Resources,
-    allocated: Option<&List>,
+    allocated: Option<&ResourceList>,
     actual: Option<&core::ResourceRequirements>,
 ) -> Resources {
     let mut effective = if actual.is_some() && is_infeasible(pod) { Resources::default() } else { requested };
-    effective.raise_to(&Resources::new(allocated));
-    effective.raise_to(&Resources::new(actual.and_then(|r| r.requests.as_ref())));
+    effective.set_max(&Resources::new(allocated));
+    effective.set_max(&Resources::new(actual.and_then(|r| r.requests.as_ref())));
     effective
 }
 
@@ -184,7 +184,7 @@ fn is_infeasible(pod: &core::Pod) -> bool {
     conditions.any(|c| c.type_ == "PodResizePending" && c.reason.as_deref() == Some("Infeasible"))
 }
 
-fn override_with_pod_level(total: &mut Resources, pod_level: Option<&List>, pod: &core::Pod) {
+fn override_with_pod_level(total: &mut Resources, pod_level: Option<&ResourceList>, pod: &core::Pod) {
     let mut given = Resources::new(pod_level);
     if let Some(status) = &pod.status {
         given = effective_requests(pod, given, status.allocated_resources.as_ref(), status.resources.as_ref());

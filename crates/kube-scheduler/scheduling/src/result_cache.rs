@@ -13,7 +13,7 @@ use crate::rejection::Rejection;
 use crate::snapshot::{PodChange, Snapshot};
 
 /// How many sets of equivalent pods are cached. The least recently used is dropped.
-const MAX_CACHED_CLASSES: usize = 16;
+const MAX_EQUIVALENCE_CLASSES: usize = 16;
 /// How many distinct rejections are interned per set of pods. Most have two or three.
 const MAX_INTERNED_REJECTIONS: usize = 64;
 
@@ -28,13 +28,16 @@ pub struct CachedCounts<'a> {
 
 #[derive(Default)]
 pub struct ResultCache {
-    classes: Lru<LocalResults>,
+    classes: Lru<NodeLocalResults>,
     groups: Lru<PodCounts>,
 }
 
 impl ResultCache {
-    pub(crate) fn of(&mut self, pod: &PodInfo) -> (&mut LocalResults, &mut PodCounts) {
-        (self.classes.of(pod, PodInfo::has_same_requirements), self.groups.of(pod, PodInfo::is_equivalent))
+    pub(crate) fn for_pod(&mut self, pod: &PodInfo) -> (&mut NodeLocalResults, &mut PodCounts) {
+        (
+            self.classes.get_or_insert(pod, PodInfo::has_same_requirements),
+            self.groups.get_or_insert(pod, PodInfo::is_equivalent),
+        )
     }
 }
 
@@ -43,9 +46,9 @@ impl ResultCache {
 struct Lru<T>(Vec<(PodInfo, T)>);
 
 impl<T: Default> Lru<T> {
-    fn of(&mut self, pod: &PodInfo, is_equivalent: fn(&PodInfo, &PodInfo) -> bool) -> &mut T {
+    fn get_or_insert(&mut self, pod: &PodInfo, is_equivalent: fn(&PodInfo, &PodInfo) -> bool) -> &mut T {
         let at = self.0.iter().position(|(known, _)| is_equivalent(known, pod)).unwrap_or_else(|| {
-            self.0.truncate(MAX_CACHED_CLASSES - 1);
+            self.0.truncate(MAX_EQUIVALENCE_CLASSES - 1);
             self.0.push((pod.clone(), T::default()));
             self.0.len() - 1
         });
@@ -80,7 +83,7 @@ impl CountsByPlugin {
 
 /// The cached results for pods that are equivalent to the plugins that look at one node.
 #[derive(Default)]
-pub(crate) struct LocalResults {
+pub(crate) struct NodeLocalResults {
     /// Results of the filter plugins that look at one node.
     pub verdicts: ByNode<u64, Result<(), PluginRejection>>,
     /// Scores of the plugins that look at one node, before normalization.
@@ -90,7 +93,7 @@ pub(crate) struct LocalResults {
     rejections: Vec<Arc<Rejection>>,
 }
 
-impl LocalResults {
+impl NodeLocalResults {
     /// Interns a rejection, so that equal ones share an allocation.
     pub fn intern(&mut self, rejection: Rejection) -> Arc<Rejection> {
         if let Some(known) = self.rejections.iter().find(|known| ***known == rejection) {

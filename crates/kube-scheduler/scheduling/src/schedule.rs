@@ -14,7 +14,7 @@ use crate::pod::PodInfo;
 use crate::post_filter::{Nomination, PostFilter};
 use crate::profile::Profile;
 use crate::rejection::Rejection;
-use crate::result_cache::{LocalResults, PodCounts, ResultCache};
+use crate::result_cache::{NodeLocalResults, PodCounts, ResultCache};
 use crate::seed::mix;
 use crate::snapshot::Snapshot;
 
@@ -76,13 +76,13 @@ impl Outcome {
 /// One plugin's run at an extension point, or the whole point, that has just finished. The names are upstream's metric
 /// labels.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Stage {
+pub struct FinishedStage {
     pub point: &'static str,
     pub plugin: Option<&'static str>,
     pub status: &'static str,
 }
 
-impl Stage {
+impl FinishedStage {
     fn of(point: &'static str, plugin: &'static str, status: &'static str) -> Self {
         Self { point, plugin: Some(plugin), status }
     }
@@ -94,37 +94,37 @@ impl Stage {
 
 /// Runs a scheduling cycle without a cache. The same arguments always give the same decision.
 pub fn schedule(profile: &Profile, snapshot: &Snapshot, pod: &PodInfo, seed: u64) -> Decision {
-    decide(profile, snapshot, pod, seed, None, false, &mut |_| {})
+    run_cycle(profile, snapshot, pod, seed, None, false, &mut |_| {})
 }
 
 /// Decides which nodes fit, and leaves the choice to the caller.
-pub fn candidates(
+pub fn find_candidates(
     profile: &Profile,
     snapshot: &Snapshot,
     pod: &PodInfo,
     seed: u64,
     cache: &mut ResultCache,
 ) -> Decision {
-    decide(profile, snapshot, pod, seed, Some(cache), true, &mut |_| {})
+    run_cycle(profile, snapshot, pod, seed, Some(cache), true, &mut |_| {})
 }
 
 /// Runs a scheduling cycle. With `all`, it returns every feasible node instead of selecting one. `on_stage` is called
 /// after each stage, for metrics.
-pub fn decide(
+pub fn run_cycle(
     profile: &Profile,
     snapshot: &Snapshot,
     pod: &PodInfo,
     seed: u64,
     cache: Option<&mut ResultCache>,
     all: bool,
-    on_stage: &mut dyn FnMut(Stage),
+    on_stage: &mut dyn FnMut(FinishedStage),
 ) -> Decision {
     if snapshot.nodes().is_empty() {
         return Decision { outcome: Outcome::NoNodes, evaluated: 0, feasible: 0 };
     }
     let cycle = Cycle { snapshot, pod };
     let mut attempt = Attempt::new(cycle, seed);
-    let (class, mut group) = cache.map(|cache| cache.of(pod)).unzip();
+    let (class, mut group) = cache.map(|cache| cache.for_pod(pod)).unzip();
     let feasible = filter(profile, &mut attempt, class, group.as_deref_mut(), on_stage);
     let evaluated = feasible.len() + attempt.diagnosis.count();
     let mut post_filter = None;
@@ -132,14 +132,14 @@ pub fn decide(
         post_filter = Some(PostFilter { nomination: Nomination::Clear, ..PostFilter::default() });
     } else if feasible.is_empty() {
         post_filter = profile.post_filters().find_map(|plugin| plugin.post_filter(&mut attempt));
-        on_stage(Stage::of_point(
+        on_stage(FinishedStage::of_point(
             "PostFilter",
             post_filter.as_ref().is_some_and(|post| matches!(post.nomination, Nomination::Set(_))),
         ));
     }
     let Attempt { diagnosis, filters, class, .. } = attempt;
     for (plugin, filter) in filters {
-        if let (Some(group), Some(sums)) = (&mut group, filter.into_counts()) {
+        if let (Some(group), Some(sums)) = (&mut group, filter.into_cached_counts()) {
             group.filters.put(plugin, snapshot, sums);
         }
     }
@@ -156,13 +156,13 @@ pub fn decide(
         }
     };
     if feasible.len() > 1 {
-        on_stage(Stage::of_point("Score", true));
+        on_stage(FinishedStage::of_point("Score", true));
     }
     Decision { outcome, evaluated, feasible: feasible.len() }
 }
 
 /// Returns the indexes of the feasible nodes, and the state of the attempt.
-pub(crate) fn search<'a>(profile: &'a Profile, cycle: Cycle<'a>, seed: u64) -> (Vec<usize>, Attempt<'a>) {
+pub(crate) fn run_filter_phase<'a>(profile: &'a Profile, cycle: Cycle<'a>, seed: u64) -> (Vec<usize>, Attempt<'a>) {
     let mut attempt = Attempt::new(cycle, seed);
     (filter(profile, &mut attempt, None, None, &mut |_| {}), attempt)
 }
@@ -174,7 +174,7 @@ pub fn rejected_by_extenders(
     seed: u64,
     rejection_of: impl Fn(&str) -> Option<Rejection>,
 ) -> Outcome {
-    let (feasible, mut attempt) = search(profile, cycle, seed);
+    let (feasible, mut attempt) = run_filter_phase(profile, cycle, seed);
     let mut may_preempt = attempt.diagnosis.error.is_none();
     for at in feasible {
         match rejection_of(&cycle.snapshot.nodes()[at].name) {
@@ -192,9 +192,9 @@ pub fn rejected_by_extenders(
 /// Whether a pod that has waited for its claims on a reserved node can still run there. Filters about other pods are
 /// not repeated, because its volumes could not move to another node.
 pub fn still_fits(profile: &Profile, snapshot: &Snapshot, pod: &PodInfo, node: &str) -> bool {
-    const RECHECKED: [&str; 4] = ["NodeUnschedulable", "TaintToleration", "VolumeBinding", "DynamicResources"];
+    const RECHECKED_PLUGINS: [&str; 4] = ["NodeUnschedulable", "TaintToleration", "VolumeBinding", "DynamicResources"];
     let Some(node) = snapshot.node(node) else { return false };
-    let mut plugins = profile.filters().filter(|plugin| RECHECKED.contains(&plugin.name));
+    let mut plugins = profile.filters().filter(|plugin| RECHECKED_PLUGINS.contains(&plugin.name));
     plugins.all(|plugin| match plugin.pre_filter(Cycle { snapshot, pod }) {
         PreFilter::Skip => true,
         PreFilter::Check(filter) => filter.filter(node).is_ok(),
@@ -207,25 +207,25 @@ pub fn still_fits(profile: &Profile, snapshot: &Snapshot, pod: &PodInfo, node: &
 fn filter<'a>(
     profile: &'a Profile,
     attempt: &mut Attempt<'a>,
-    class: Option<&'a mut LocalResults>,
+    class: Option<&'a mut NodeLocalResults>,
     group: Option<&mut PodCounts>,
-    on_stage: &mut dyn FnMut(Stage),
+    on_stage: &mut dyn FnMut(FinishedStage),
 ) -> Vec<usize> {
     let candidates = pre_filter(profile, attempt, group, on_stage);
-    on_stage(Stage::of_point("PreFilter", candidates.is_ok()));
+    on_stage(FinishedStage::of_point("PreFilter", candidates.is_ok()));
     match candidates {
         Ok(candidates) => {
-            attempt.filters.sort_by_key(|(_, filter)| !filter.is_local());
-            attempt.local = attempt.filters.partition_point(|(_, filter)| filter.is_local());
+            attempt.filters.sort_by_key(|(_, filter)| !filter.is_node_local());
+            attempt.local = attempt.filters.partition_point(|(_, filter)| filter.is_node_local());
             attempt.class = class;
             let feasible = find_feasible(profile, attempt, &candidates);
             let error = attempt.filters.iter().find_map(|(plugin, filter)| Some((*plugin, filter.error()?.to_owned())));
             if error.is_some() {
                 attempt.diagnosis.error = error;
-                on_stage(Stage { point: "Filter", plugin: None, status: "Error" });
+                on_stage(FinishedStage { point: "Filter", plugin: None, status: "Error" });
                 return Vec::new();
             }
-            on_stage(Stage::of_point("Filter", true));
+            on_stage(FinishedStage::of_point("Filter", true));
             feasible
         }
         Err((plugin, rejection)) => {
@@ -242,7 +242,7 @@ fn pre_filter<'a>(
     profile: &'a Profile,
     attempt: &mut Attempt<'a>,
     mut group: Option<&mut PodCounts>,
-    on_stage: &mut dyn FnMut(Stage),
+    on_stage: &mut dyn FnMut(FinishedStage),
 ) -> Result<Cow<'a, [u32]>, (&'static str, Rejection)> {
     let Cycle { snapshot, .. } = attempt.cycle;
     let mut only: Option<(BTreeSet<&str>, Vec<&'static str>)> = None;
@@ -257,7 +257,7 @@ fn pre_filter<'a>(
             PreFilter::Reject(_) => "UnschedulableAndUnresolvable",
             _ => "Success",
         };
-        on_stage(Stage::of("PreFilter", plugin.name, status));
+        on_stage(FinishedStage::of("PreFilter", plugin.name, status));
         match first {
             PreFilter::Skip => {}
             PreFilter::Check(filter) => attempt.filters.push((plugin.name, filter)),
@@ -300,7 +300,7 @@ fn find_feasible(profile: &Profile, attempt: &mut Attempt<'_>, candidates: &[u32
             if attempt.filter_node(*at as usize) {
                 feasible.push(*at as usize);
             } else {
-                rest = &rest[attempt.skip_rejected(rest)..];
+                rest = &rest[attempt.skip_cached_rejections(rest)..];
             }
         }
     }
@@ -324,9 +324,9 @@ fn total_scores(
     profile: &Profile,
     cycle: Cycle<'_>,
     indexes: &[usize],
-    mut class: Option<&mut LocalResults>,
+    mut class: Option<&mut NodeLocalResults>,
     mut group: Option<&mut PodCounts>,
-    on_stage: &mut dyn FnMut(Stage),
+    on_stage: &mut dyn FnMut(FinishedStage),
 ) -> Vec<i64> {
     let nodes: &[&NodeInfo] = &Vec::from_iter(indexes.iter().map(|at| &*cycle.snapshot.nodes()[*at]));
     let (mut totals, mut scorers) = (vec![0; nodes.len()], Vec::new());
@@ -336,12 +336,12 @@ fn total_scores(
             Some(cached) => plugin.pre_score_cached(cycle, nodes, cached),
             None => plugin.pre_score(cycle, nodes),
         };
-        on_stage(Stage::of("PreScore", plugin.name, if scorer.is_some() { "Success" } else { "Skip" }));
+        on_stage(FinishedStage::of("PreScore", plugin.name, if scorer.is_some() { "Success" } else { "Skip" }));
         scorers.extend(scorer.map(|scorer| (plugin, weight, scorer)));
     }
-    on_stage(Stage::of_point("PreScore", true));
+    on_stage(FinishedStage::of_point("PreScore", true));
     for (plugin, weight, scorer) in scorers {
-        let mut scores: Vec<i64> = match class.as_mut().filter(|_| scorer.is_local()) {
+        let mut scores: Vec<i64> = match class.as_mut().filter(|_| scorer.is_node_local()) {
             Some(class) => {
                 let known = class.scores.entry(plugin.name).or_default();
                 let score = |(at, node): (&usize, &&NodeInfo)| {
@@ -353,8 +353,8 @@ fn total_scores(
         };
         scorer.normalize(nodes, &mut scores);
         totals.iter_mut().zip(scores).for_each(|(total, score)| *total += score * weight);
-        on_stage(Stage::of("Score", plugin.name, "Success"));
-        if let (Some(group), Some(sums)) = (&mut group, scorer.into_counts()) {
+        on_stage(FinishedStage::of("Score", plugin.name, "Success"));
+        if let (Some(group), Some(sums)) = (&mut group, scorer.into_cached_counts()) {
             group.scores.put(plugin.name, cycle.snapshot, sums);
         }
     }

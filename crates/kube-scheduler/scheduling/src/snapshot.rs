@@ -19,7 +19,7 @@ use crate::node::NodeInfo;
 use crate::pod::{Owner, PodInfo};
 use crate::pod_index::{NodeCounts, PodIndex};
 use crate::selector::Selector;
-use crate::storage::{Csi, Storage};
+use crate::storage::{CsiState, Storage};
 
 /// How many pod changes are kept. That is more than usually happen between two decisions for equivalent pods.
 const MAX_POD_CHANGES: usize = 4096;
@@ -71,27 +71,27 @@ pub struct Snapshot {
     #[serde(with = "crate::serde_pairs")]
     pub workloads: HashMap<(Box<str>, Owner), Selector>,
     #[serde(with = "crate::serde_pairs")]
-    budgets: BTreeMap<Key, Budget>,
+    budgets: BTreeMap<Key, PdbInfo>,
     budgets_version: u64,
     pub storage: Storage,
     #[serde(default)]
-    pub csi: Csi,
+    pub csi: CsiState,
     pub devices: Devices,
 }
 
 /// The parts of a PodDisruptionBudget that preemption needs.
 #[derive(Clone, Debug, Deserialize, Serialize)]
-pub struct Budget {
+pub struct PdbInfo {
     pub selector: Selector,
     pub allowed: i32,
     /// The pods in `status.disruptedPods`, which `allowed` already accounts for.
     pub disrupted: Box<[Box<str>]>,
 }
 
-impl Budget {
+impl PdbInfo {
     pub fn new(budget: &PodDisruptionBudget) -> Self {
         let status = budget.status.as_ref();
-        Budget {
+        PdbInfo {
             selector: Selector::new(budget.spec.as_ref().and_then(|s| s.selector.as_ref())),
             allowed: status.and_then(|s| s.disruptions_allowed).unwrap_or(0),
             disrupted: status
@@ -188,11 +188,11 @@ impl Snapshot {
         self.versions[at] = self.clock;
     }
 
-    pub fn budgets(&self) -> &BTreeMap<Key, Budget> {
+    pub fn budgets(&self) -> &BTreeMap<Key, PdbInfo> {
         &self.budgets
     }
 
-    pub fn budgets_mut(&mut self) -> &mut BTreeMap<Key, Budget> {
+    pub fn budgets_mut(&mut self) -> &mut BTreeMap<Key, PdbInfo> {
         self.clock += 1;
         self.budgets_version = self.clock;
         &mut self.budgets

@@ -33,7 +33,7 @@ pub struct Storage {
 /// Further storage state: what the VolumeLimitScaling and StorageCapacityScoring gates need, and the nodes' free space
 /// for size-limited local volumes.
 #[derive(Clone, Debug, Default, Deserialize, Serialize)]
-pub struct Csi {
+pub struct CsiState {
     /// The drivers with `preventPodSchedulingIfMissing`.
     pub required: HashSet<Box<str>>,
     /// The drivers in each CSINode.
@@ -48,7 +48,7 @@ pub struct Csi {
     pub local_room: HashMap<Box<str>, local_volumes::limited::Report>,
 }
 
-impl Csi {
+impl CsiState {
     /// Stores the `capacity` of a CSIStorageCapacity, or deletes it for `None`.
     pub fn set_capacity(&mut self, key: Key, object: Option<&CSIStorageCapacity>) {
         match object.and_then(|object| object.capacity.as_ref()) {
@@ -58,7 +58,7 @@ impl Csi {
     }
 
     /// Returns whether a node lacks a driver that must be installed before its volumes' pods are scheduled.
-    pub(crate) fn is_missing(&self, driver: &str, node: &str) -> bool {
+    pub(crate) fn lacks_required_driver(&self, driver: &str, node: &str) -> bool {
         self.required.contains(driver) && !self.installed.get(node).into_iter().flatten().any(|it| **it == *driver)
     }
 }
@@ -84,7 +84,7 @@ impl Capacity {
 
 /// The binding state of a pod's PVCs.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Claims {
+pub enum PvcBindingState {
     Bound,
     /// Some PVCs are unbound. Lists those of them that have no selected node yet.
     Unbound(Vec<Box<str>>),
@@ -95,14 +95,14 @@ impl Storage {
         self.claims.get(&(pod.namespace.clone(), name.into()))
     }
 
-    pub fn claims_of(&self, pod: &PodInfo) -> Claims {
+    pub fn claims_of(&self, pod: &PodInfo) -> PvcBindingState {
         let unbound = pod.claims.iter().filter(|name| self.claim(pod, name).is_some_and(|claim| !is_bound(claim)));
         let unbound: Vec<Box<str>> = unbound.cloned().collect();
         if unbound.is_empty() {
-            return Claims::Bound;
+            return PvcBindingState::Bound;
         }
         let lacks_selected_node =
             |name: &str| self.claim(pod, name).is_some_and(|claim| selected_node(claim).is_none());
-        Claims::Unbound(unbound.into_iter().filter(|name| lacks_selected_node(name)).collect())
+        PvcBindingState::Unbound(unbound.into_iter().filter(|name| lacks_selected_node(name)).collect())
     }
 }

@@ -47,13 +47,13 @@ impl Taint {
 
     /// Returns a taint for a node in graceful shutdown, whose kubelet rejects every pod. Kubelets report that state only
     /// in the message of the Ready condition.
-    pub(crate) fn of_shutdown(node: &core::Node) -> Option<Self> {
+    pub(crate) fn for_node_shutdown(node: &core::Node) -> Option<Self> {
         let ready = node.status.as_ref()?.conditions.iter().flatten().find(|it| it.type_ == "Ready")?;
         let is_shutting_down = ready.status == "False" && ready.message.as_ref()?.contains(SHUTTING_DOWN);
         is_shutting_down.then(|| Taint { key: SHUTTING_DOWN.into(), value: "".into(), effect: Effect::NoSchedule })
     }
 
-    pub(crate) fn is_of_shutdown(&self) -> bool {
+    pub(crate) fn is_shutdown_taint(&self) -> bool {
         &*self.key == SHUTTING_DOWN
     }
 }
@@ -62,13 +62,13 @@ impl Taint {
 pub struct Toleration {
     /// Empty with `Exists` tolerates every key.
     key: Box<str>,
-    value: Value,
+    value: TolerationValue,
     /// `None` tolerates every effect.
     effect: Option<Effect>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Deserialize, Serialize)]
-enum Value {
+enum TolerationValue {
     Any,
     Equal(Box<str>),
     Gt(i64),
@@ -79,13 +79,13 @@ enum Value {
 impl From<&core::Toleration> for Toleration {
     fn from(t: &core::Toleration) -> Self {
         let text = t.value.as_deref().unwrap_or_default();
-        let bound = |make: fn(i64) -> Value| text.parse().map_or(Value::Never, make);
+        let bound = |make: fn(i64) -> TolerationValue| text.parse().map_or(TolerationValue::Never, make);
         let value = match t.operator.as_deref() {
-            None | Some("" | "Equal") => Value::Equal(text.into()),
-            Some("Exists") => Value::Any,
-            Some("Gt") => bound(Value::Gt),
-            Some("Lt") => bound(Value::Lt),
-            Some(_) => Value::Never,
+            None | Some("" | "Equal") => TolerationValue::Equal(text.into()),
+            Some("Exists") => TolerationValue::Any,
+            Some("Gt") => bound(TolerationValue::Gt),
+            Some("Lt") => bound(TolerationValue::Lt),
+            Some(_) => TolerationValue::Never,
         };
         let effect = t.effect.as_deref().filter(|e| !e.is_empty()).and_then(Effect::parse);
         Toleration { key: t.key.as_deref().unwrap_or_default().into(), value, effect }
@@ -99,11 +99,11 @@ impl Toleration {
         }
         let number = || taint.value.parse::<i64>().ok();
         match &self.value {
-            Value::Any => true,
-            Value::Equal(value) => *value == taint.value,
-            Value::Gt(bound) => number().is_some_and(|n| n > *bound),
-            Value::Lt(bound) => number().is_some_and(|n| n < *bound),
-            Value::Never => false,
+            TolerationValue::Any => true,
+            TolerationValue::Equal(value) => *value == taint.value,
+            TolerationValue::Gt(bound) => number().is_some_and(|n| n > *bound),
+            TolerationValue::Lt(bound) => number().is_some_and(|n| n < *bound),
+            TolerationValue::Never => false,
         }
     }
 
@@ -115,6 +115,6 @@ impl Toleration {
 
 /// The first taint that keeps the pod off the node.
 pub fn untolerated<'a>(taints: &'a [Taint], tolerations: &[Toleration]) -> Option<&'a Taint> {
-    let is_tolerated = |taint: &Taint| !taint.is_of_shutdown() && tolerations.iter().any(|t| t.tolerates(taint));
+    let is_tolerated = |taint: &Taint| !taint.is_shutdown_taint() && tolerations.iter().any(|t| t.tolerates(taint));
     taints.iter().find(|taint| taint.effect.prevents_scheduling() && !is_tolerated(taint))
 }

@@ -44,7 +44,7 @@ impl TopologySums {
         self.0.iter().filter_map(of).sum()
     }
 
-    pub fn any(&self, labels: &Labels) -> bool {
+    pub fn has_positive_sum(&self, labels: &Labels) -> bool {
         self.0.iter().any(|(key, values)| labels.get(key).and_then(|v| values.get(v)).is_some_and(|sum| *sum > 0))
     }
 

@@ -7,7 +7,7 @@ use std::io::Write;
 use std::sync::Arc;
 
 use scheduling::post_filter::{Nomination, PostFilter};
-use scheduling::{NodeInfo, Outcome, PodInfo, Profile, ResultCache, Snapshot, candidates};
+use scheduling::{NodeInfo, Outcome, PodInfo, Profile, ResultCache, Snapshot, find_candidates};
 use serde_json::{Value, json};
 
 const ZONE: &str = "topology.kubernetes.io/zone";
@@ -79,7 +79,7 @@ fn check_in(objects: &[Value], what: &str, nodes: &[Value], running: &[Value], i
 
 fn feasible(snapshot: &Snapshot, pod: &PodInfo) -> Vec<String> {
     let profile = Profile::default();
-    let mut found = match candidates(&profile, snapshot, pod, 1, &mut ResultCache::default()).outcome {
+    let mut found = match find_candidates(&profile, snapshot, pod, 1, &mut ResultCache::default()).outcome {
         _ if profile.run_pre_enqueue(pod).is_some() => Vec::new(),
         Outcome::Candidates(nodes) => nodes.into_iter().map(|(name, _)| name.to_string()).collect(),
         Outcome::Unfit(_, PostFilter { nomination: Nomination::Set(node), .. }) => vec![format!("evict on {node}")],

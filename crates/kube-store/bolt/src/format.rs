@@ -13,13 +13,13 @@ pub const BUCKET_BYTES: usize = 16;
 pub const BRANCH: u16 = 0x01;
 pub const LEAF: u16 = 0x02;
 const META: u16 = 0x04;
-pub const FREE: u16 = 0x10;
+pub const FREELIST: u16 = 0x10;
 /// Marks an entry that is a bucket.
 pub const IS_BUCKET: u32 = 0x01;
 
 const MAGIC: u32 = 0xed0c_daed;
 const VERSION: u32 = 2;
-const CHECKED_BYTES: usize = 56;
+const CHECKSUMMED_BYTES: usize = 56;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Header {
@@ -30,7 +30,7 @@ pub struct Header {
 }
 
 impl Header {
-    pub fn put(&self, out: &mut Vec<u8>) {
+    pub fn encode_into(&self, out: &mut Vec<u8>) {
         out.put_u64_le(self.id);
         out.put_u16_le(self.kind);
         out.put_u16_le(self.count);
@@ -60,9 +60,9 @@ pub struct Meta {
 
 impl Meta {
     /// Encodes the meta page, which is page 0 for an even transaction ID and page 1 for an odd one.
-    pub fn page(&self) -> Vec<u8> {
+    pub fn encode_page(&self) -> Vec<u8> {
         let mut page = Vec::with_capacity(PAGE_BYTES);
-        Header { id: self.transaction % 2, kind: META, count: 0, overflow: 0 }.put(&mut page);
+        Header { id: self.transaction % 2, kind: META, count: 0, overflow: 0 }.encode_into(&mut page);
         for word in [MAGIC, VERSION, self.page_bytes, 0] {
             page.put_u32_le(word);
         }
@@ -76,7 +76,7 @@ impl Meta {
 
     pub fn parse(page: &[u8]) -> Option<Meta> {
         let mut fields = page.get(HEADER_BYTES..)?;
-        let checked = fields.get(..CHECKED_BYTES)?;
+        let checked = fields.get(..CHECKSUMMED_BYTES)?;
         let [magic, version, page_bytes, _] = [(); 4].map(|()| fields.get_u32_le());
         let [root, _, free, pages, transaction] = [(); 5].map(|()| fields.get_u64_le());
         let intact = fields.try_get_u64_le().ok()? == fnv(checked);

@@ -29,7 +29,7 @@ impl Database {
 
     /// Returns a bucket's entries in key order. A missing bucket has none.
     pub fn bucket(&self, name: &str) -> Result<Vec<(Bytes, Bytes)>, Error> {
-        let buckets = self.tree(self.meta.root)?;
+        let buckets = self.read_tree(self.meta.root)?;
         let Some((.., value)) = buckets.into_iter().find(|(kind, key, _)| kind & IS_BUCKET != 0 && key == name) else {
             return Ok(Vec::new());
         };
@@ -40,12 +40,12 @@ impl Database {
             let page = value.get(BUCKET_BYTES..).map(|page| value.slice_ref(page)).ok_or(damaged)?;
             entries(&page).ok_or(damaged)?
         } else {
-            self.tree(root)?
+            self.read_tree(root)?
         };
         Ok(entries.into_iter().map(|(_, key, value)| (key, value)).collect())
     }
 
-    fn tree(&self, root: u64) -> Result<Vec<Entry>, Error> {
+    fn read_tree(&self, root: u64) -> Result<Vec<Entry>, Error> {
         let mut found = Vec::new();
         // A valid tree visits each page at most once, so this bounds the walk.
         let mut left = self.meta.pages;

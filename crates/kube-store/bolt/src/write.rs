@@ -8,13 +8,13 @@ use std::ops::Range;
 use bytes::BufMut;
 
 use crate::format::{
-    BRANCH, BUCKET_BYTES, ELEMENT_BYTES, FREE, HEADER_BYTES, Header, IS_BUCKET, LEAF, Meta, PAGE_BYTES,
+    BRANCH, BUCKET_BYTES, ELEMENT_BYTES, FREELIST, HEADER_BYTES, Header, IS_BUCKET, LEAF, Meta, PAGE_BYTES,
 };
 
 /// The size of a leaf. With a single page, up to half of it would be wasted when the next entry does not fit.
 const LEAF_BYTES: usize = 4 * PAGE_BYTES;
 /// The first data page, after two meta pages and the freelist.
-const FIRST_PAGE: u64 = 3;
+const FIRST_DATA_PAGE: u64 = 3;
 
 /// The entries of a bucket, in key order.
 pub trait Entries {
@@ -53,11 +53,11 @@ struct Page {
     id: u64,
     /// Its size in pages, including overflow pages.
     span: u64,
-    content: Content,
+    content: PageContent,
 }
 
 #[derive(Debug)]
-enum Content {
+enum PageContent {
     /// A leaf with these entries of a bucket.
     Entries {
         bucket: usize,
@@ -87,21 +87,21 @@ impl Writer {
         }
         let names = writer.buckets.iter().map(|bucket| ELEMENT_BYTES + bucket.name.len() + BUCKET_BYTES);
         let bytes = HEADER_BYTES + names.sum::<usize>();
-        writer.plan(bytes, Content::Buckets);
+        writer.plan_page(bytes, PageContent::Buckets);
         writer
     }
 
-    pub fn bytes(&self) -> u64 {
-        self.end() * PAGE_BYTES as u64
+    pub fn file_size(&self) -> u64 {
+        self.next_page_id() * PAGE_BYTES as u64
     }
 
-    fn end(&self) -> u64 {
-        self.pages.last().map_or(FIRST_PAGE, |page| page.id + page.span)
+    fn next_page_id(&self) -> u64 {
+        self.pages.last().map_or(FIRST_DATA_PAGE, |page| page.id + page.span)
     }
 
-    fn plan(&mut self, bytes: usize, content: Content) {
+    fn plan_page(&mut self, bytes: usize, content: PageContent) {
         let span = bytes.div_ceil(PAGE_BYTES) as u64;
-        self.pages.push(Page { id: self.end(), span, content });
+        self.pages.push(Page { id: self.next_page_id(), span, content });
     }
 
     /// Plans the pages of a bucket from the leaves up, and returns the ID of its root.
@@ -116,13 +116,13 @@ impl Writer {
             split_into_pages(0..entries.count(), LEAF_BYTES, bytes)
         };
         for (range, bytes) in leaves {
-            self.plan(bytes, Content::Entries { bucket, range });
+            self.plan_page(bytes, PageContent::Entries { bucket, range });
         }
         while self.pages.len() - level > 1 {
             let children = level..self.pages.len();
             level = self.pages.len();
             for (range, bytes) in split_into_pages(children, PAGE_BYTES, |n| self.first_key(n).len()) {
-                self.plan(bytes, Content::Children(range));
+                self.plan_page(bytes, PageContent::Children(range));
             }
         }
         self.pages[level].id
@@ -130,39 +130,45 @@ impl Writer {
 
     fn first_key(&self, page: usize) -> Vec<u8> {
         match &self.pages[page].content {
-            Content::Entries { bucket, range } => self.buckets[*bucket].entries.key(range.start),
-            Content::Children(range) => self.first_key(range.start),
-            Content::Buckets => Vec::new(),
+            PageContent::Entries { bucket, range } => self.buckets[*bucket].entries.key(range.start),
+            PageContent::Children(range) => self.first_key(range.start),
+            PageContent::Buckets => Vec::new(),
         }
     }
 
-    fn first_pages(&self) -> Vec<u8> {
+    fn meta_and_freelist_pages(&self) -> Vec<u8> {
         let root = self.pages.last().expect("the buckets' page is always there").id;
-        let meta = |transaction| Meta { page_bytes: PAGE_BYTES as u32, root, free: 2, pages: self.end(), transaction };
-        let mut begin = [meta(0).page(), meta(1).page()].concat();
-        Header { id: 2, kind: FREE, count: 0, overflow: 0 }.put(&mut begin);
-        begin.resize(FIRST_PAGE as usize * PAGE_BYTES, 0);
+        let meta = |transaction| Meta {
+            page_bytes: PAGE_BYTES as u32,
+            root,
+            free: 2,
+            pages: self.next_page_id(),
+            transaction,
+        };
+        let mut begin = [meta(0).encode_page(), meta(1).encode_page()].concat();
+        Header { id: 2, kind: FREELIST, count: 0, overflow: 0 }.encode_into(&mut begin);
+        begin.resize(FIRST_DATA_PAGE as usize * PAGE_BYTES, 0);
         begin
     }
 
-    fn render(&self, page: &Page) -> Vec<u8> {
-        let mut out = Elements::new(match &page.content {
-            Content::Entries { range, .. } | Content::Children(range) => range.len(),
-            Content::Buckets => self.buckets.len(),
+    fn encode_page(&self, page: &Page) -> Vec<u8> {
+        let mut out = PageEncoder::new(match &page.content {
+            PageContent::Entries { range, .. } | PageContent::Children(range) => range.len(),
+            PageContent::Buckets => self.buckets.len(),
         });
         let kind = match &page.content {
-            Content::Entries { bucket, range } => {
+            PageContent::Entries { bucket, range } => {
                 let entries = &self.buckets[*bucket].entries;
-                range.clone().for_each(|n| out.entry(0, &entries.key(n), |value| entries.put_value(n, value)));
+                range.clone().for_each(|n| out.push_entry(0, &entries.key(n), |value| entries.put_value(n, value)));
                 LEAF
             }
-            Content::Children(range) => {
-                range.clone().for_each(|n| out.child(&self.first_key(n), self.pages[n].id));
+            PageContent::Children(range) => {
+                range.clone().for_each(|n| out.push_child(&self.first_key(n), self.pages[n].id));
                 BRANCH
             }
-            Content::Buckets => {
+            PageContent::Buckets => {
                 for (bucket, root) in self.buckets.iter().zip(&self.roots) {
-                    out.entry(IS_BUCKET, bucket.name.as_bytes(), |value| {
+                    out.push_entry(IS_BUCKET, bucket.name.as_bytes(), |value| {
                         value.put_u64_le(*root);
                         value.put_u64_le(0);
                     });
@@ -179,8 +185,8 @@ impl Iterator for Writer {
 
     fn next(&mut self) -> Option<Vec<u8>> {
         let piece = match self.next {
-            0 => Some(self.first_pages()),
-            n => self.pages.get(n - 1).map(|page| self.render(page)),
+            0 => Some(self.meta_and_freelist_pages()),
+            n => self.pages.get(n - 1).map(|page| self.encode_page(page)),
         };
         self.next += 1;
         piece
@@ -203,15 +209,15 @@ fn split_into_pages(all: Range<usize>, limit: usize, bytes: impl Fn(usize) -> us
 }
 
 /// A page's elements, followed by the keys and values that they point to.
-struct Elements {
+struct PageEncoder {
     count: usize,
     elements: Vec<u8>,
     data: Vec<u8>,
 }
 
-impl Elements {
-    fn new(count: usize) -> Elements {
-        Elements { count, elements: Vec::with_capacity(count * ELEMENT_BYTES), data: Vec::new() }
+impl PageEncoder {
+    fn new(count: usize) -> PageEncoder {
+        PageEncoder { count, elements: Vec::with_capacity(count * ELEMENT_BYTES), data: Vec::new() }
     }
 
     /// Returns the offset from the next element to its key.
@@ -219,7 +225,7 @@ impl Elements {
         to_u32(self.count * ELEMENT_BYTES - self.elements.len() + self.data.len())
     }
 
-    fn entry(&mut self, kind: u32, key: &[u8], put_value: impl FnOnce(&mut Vec<u8>)) {
+    fn push_entry(&mut self, kind: u32, key: &[u8], put_value: impl FnOnce(&mut Vec<u8>)) {
         let at = self.key_offset();
         self.data.extend_from_slice(key);
         let begin = self.data.len();
@@ -229,7 +235,7 @@ impl Elements {
         }
     }
 
-    fn child(&mut self, key: &[u8], id: u64) {
+    fn push_child(&mut self, key: &[u8], id: u64) {
         self.elements.put_u32_le(self.key_offset());
         self.elements.put_u32_le(to_u32(key.len()));
         self.elements.put_u64_le(id);
@@ -240,7 +246,7 @@ impl Elements {
         let length = page.span as usize * PAGE_BYTES;
         let mut out = Vec::with_capacity(length);
         let count = u16::try_from(self.count).expect("pages are far smaller");
-        Header { id: page.id, kind, count, overflow: to_u32(page.span as usize - 1) }.put(&mut out);
+        Header { id: page.id, kind, count, overflow: to_u32(page.span as usize - 1) }.encode_into(&mut out);
         out.extend_from_slice(&self.elements);
         out.extend_from_slice(&self.data);
         assert!(out.len() <= length, "planned by the same lengths");
@@ -269,7 +275,7 @@ mod tests {
     fn file(buckets: &[(&'static str, Plain)]) -> Bytes {
         let bucket = |(name, entries): &(&'static str, Plain)| Bucket { name, entries: Box::new(entries.clone()) };
         let writer = Writer::new(buckets.iter().map(bucket).collect());
-        let bytes = writer.bytes();
+        let bytes = writer.file_size();
         let file: Vec<u8> = writer.flatten().collect();
         assert_eq!(file.len() as u64, bytes);
         file.into()

@@ -1,7 +1,7 @@
 //! The events that a watcher asks for.
 
 use crate::kv::KeyRange;
-use crate::record::Fields;
+use crate::record::VersionFields;
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Filter {
@@ -11,7 +11,7 @@ pub struct Filter {
 }
 
 impl Filter {
-    pub(crate) fn matches(&self, kv: Fields<'_>) -> bool {
+    pub(crate) fn matches(&self, kv: VersionFields<'_>) -> bool {
         let unwanted = if kv.is_tombstone() { self.no_delete } else { self.no_put };
         !unwanted && self.range.contains(kv.key)
     }

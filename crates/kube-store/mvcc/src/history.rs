@@ -30,16 +30,16 @@ use crate::kv::Event;
 use crate::record::{HasFields as _, StoredEvent};
 
 /// The most events that one read scans, which limits how long it holds the store's lock.
-const MAX_SCANNED: usize = 16_384;
+const MAX_SCANNED_EVENTS: usize = 16_384;
 /// The size of the compacted transactions that are kept for watchers that are about to read them.
-const KEPT_BYTES: usize = 16 << 20;
+const RETAINED_COMPACTED_BYTES: usize = 16 << 20;
 /// This smaller limit applies if all compacted events predate the previous compaction: watchers had time to read them.
-const KEPT_OLD_BYTES: usize = 256 << 10;
+const RETAINED_OLD_COMPACTED_BYTES: usize = 256 << 10;
 /// The memory that an event uses in addition to its keys and values.
 const EVENT_OVERHEAD_BYTES: usize = 256;
 
 /// A compressing store also keeps this many bytes of the newest events uncompressed, for watchers to share.
-pub(crate) const RECENT_BYTES: usize = 2 << 20;
+pub(crate) const UNCOMPRESSED_EVENT_BYTES: usize = 2 << 20;
 
 /// The limits of one read, which always advances by at least one transaction.
 #[derive(Debug, Clone, Copy)]
@@ -87,7 +87,7 @@ impl Events<StoredEvent> {
     }
 
     fn bytes(&self) -> usize {
-        self.events().iter().map(|event| event.bytes() + EVENT_OVERHEAD_BYTES).sum()
+        self.events().iter().map(|event| event.uncompressed_bytes() + EVENT_OVERHEAD_BYTES).sum()
     }
 
     fn load(&self, load: fn(&StoredEvent) -> Event) -> Transaction {
@@ -105,7 +105,7 @@ impl Transaction {
     }
 
     fn bytes(&self) -> usize {
-        self.events().iter().map(|event| event.bytes() + EVENT_OVERHEAD_BYTES).sum()
+        self.events().iter().map(|event| event.size_bytes() + EVENT_OVERHEAD_BYTES).sum()
     }
 }
 
@@ -140,7 +140,7 @@ pub struct Batch {
 
 /// Consecutive transactions, for watchers that catch up together.
 #[derive(Debug, Default)]
-pub struct HistoryPart {
+pub struct TransactionChunk {
     pub transactions: Vec<Transaction>,
     /// The first revision of the next part.
     pub next: i64,
@@ -158,7 +158,7 @@ impl History {
         );
         let bytes = transaction.bytes();
         while self.recent_bytes + bytes > max_recent_bytes && !self.recent.is_empty() {
-            self.drop_oldest_recent();
+            self.drop_oldest_uncompressed();
         }
         if bytes <= max_recent_bytes {
             self.recent_bytes += bytes;
@@ -167,7 +167,7 @@ impl History {
         self.transactions.push_back(transaction);
     }
 
-    fn drop_oldest_recent(&mut self) {
+    fn drop_oldest_uncompressed(&mut self) {
         self.recent_bytes -= self.recent.pop_front().map_or(0, |oldest| oldest.bytes());
     }
 
@@ -185,7 +185,7 @@ impl History {
         self.compacted = at;
         let newest = self.transactions.back().map_or(at, Events::revision);
         let is_old = at <= std::mem::replace(&mut self.newest_at_compaction, newest);
-        self.limit_compacted_bytes(if is_old { KEPT_OLD_BYTES } else { KEPT_BYTES });
+        self.limit_compacted_bytes(if is_old { RETAINED_OLD_COMPACTED_BYTES } else { RETAINED_COMPACTED_BYTES });
         list
     }
 
@@ -202,7 +202,7 @@ impl History {
             self.kept_bytes -= gone.bytes();
             self.oldest = gone.revision() + 1;
             if self.recent.len() > self.transactions.len() {
-                self.drop_oldest_recent();
+                self.drop_oldest_uncompressed();
             }
         }
         if self.transactions.capacity() > 4 * self.transactions.len() {
@@ -211,11 +211,11 @@ impl History {
     }
 
     /// Fails if a watch cannot start at `revision`, because it is compacted.
-    pub fn admit(&self, revision: i64) -> Result<(), Error> {
-        self.check(revision, self.compacted)
+    pub fn check_watch_start(&self, revision: i64) -> Result<(), Error> {
+        self.check_not_compacted(revision, self.compacted)
     }
 
-    fn check(&self, revision: i64, first: i64) -> Result<(), Error> {
+    fn check_not_compacted(&self, revision: i64, first: i64) -> Result<(), Error> {
         if revision < first { Err(Error::Compacted { compact_revision: self.compacted }) } else { Ok(()) }
     }
 
@@ -244,16 +244,16 @@ impl History {
     /// that is only slightly behind is not affected by a compaction since it was admitted. Without `prev_kv`, previous
     /// versions may be left out instead of being decompressed.
     pub fn read(&self, revisions: Range<i64>, filter: &Filter, limits: Limits, prev_kv: bool) -> Result<Batch, Error> {
-        self.check(revisions.start, self.oldest)?;
+        self.check_not_compacted(revisions.start, self.oldest)?;
         let mut batch = Batch { next: revisions.start, ..Batch::default() };
         let mut bytes = 0;
         for (transaction, recent) in self.stored(revisions.start).take_while(|(t, _)| t.revision() < revisions.end) {
-            if batch.events.len() >= limits.events || batch.scanned >= MAX_SCANNED {
+            if batch.events.len() >= limits.events || batch.scanned >= MAX_SCANNED_EVENTS {
                 return Ok(batch);
             }
             batch.scanned += transaction.events().len();
             let matching = || transaction.events().iter().filter(|event| filter.matches(event.kv.fields()));
-            bytes += matching().map(StoredEvent::bytes).sum::<usize>();
+            bytes += matching().map(StoredEvent::uncompressed_bytes).sum::<usize>();
             if bytes > limits.bytes && !batch.events.is_empty() {
                 return Ok(batch);
             }
@@ -272,10 +272,10 @@ impl History {
 
     /// Returns the transactions from `from` on, until they hold at least `events` events. Only keys and revisions are
     /// reliable, because nothing is decompressed.
-    pub fn part_keys(&self, from: i64, events: usize) -> Result<HistoryPart, Error> {
-        let load = |event: &StoredEvent| Event { kv: event.kv.load_key(), prev: None };
-        self.check(from, self.oldest)?;
-        let mut part = HistoryPart { next: from, ..HistoryPart::default() };
+    pub fn read_keys_only(&self, from: i64, events: usize) -> Result<TransactionChunk, Error> {
+        let load = |event: &StoredEvent| Event { kv: event.kv.load_ignoring_value(), prev: None };
+        self.check_not_compacted(from, self.oldest)?;
+        let mut part = TransactionChunk { next: from, ..TransactionChunk::default() };
         let mut taken = 0;
         for (transaction, recent) in self.stored(from) {
             if taken >= events {
@@ -294,13 +294,13 @@ impl History {
 mod tests {
     use super::*;
     use crate::kv::KeyValue;
-    use crate::record::Record;
+    use crate::record::StoredVersion;
 
     #[test]
     fn only_the_newest_transactions_are_kept_uncompressed() {
         let mut history = History::default();
         for mod_revision in 2..10 {
-            let kv = Record::new(KeyValue { mod_revision, ..KeyValue::default() }, None);
+            let kv = StoredVersion::new(KeyValue { mod_revision, ..KeyValue::default() }, None);
             history.push(vec![StoredEvent { kv, prev: None }], 3 * EVENT_OVERHEAD_BYTES);
         }
         assert_eq!(Vec::from_iter(history.recent.iter().map(Transaction::revision)), [7, 8, 9]);

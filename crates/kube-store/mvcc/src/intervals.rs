@@ -24,7 +24,7 @@ use crate::kv::KeyRange;
 
 /// Watchers by their key range. Equal ranges share a node.
 #[derive(Debug)]
-pub struct Intervals<Id> {
+pub struct IntervalTree<Id> {
     root: Link<Id>,
     rng_state: u64,
 }
@@ -37,7 +37,7 @@ struct Node<Id> {
     ids: BTreeSet<Id>,
     priority: u64,
     /// The greatest end in this subtree.
-    max_end: End,
+    max_end: RangeEnd,
     left: Link<Id>,
     right: Link<Id>,
 }
@@ -46,21 +46,21 @@ struct Node<Id> {
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 struct Span {
     start: Bytes,
-    end: End,
+    end: RangeEnd,
 }
 
 /// The exclusive end of a span.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
-enum End {
+enum RangeEnd {
     At(Bytes),
     Never,
 }
 
-impl End {
+impl RangeEnd {
     fn is_past(&self, key: &[u8]) -> bool {
         match self {
-            End::At(end) => key < &end[..],
-            End::Never => true,
+            RangeEnd::At(end) => key < &end[..],
+            RangeEnd::Never => true,
         }
     }
 }
@@ -68,20 +68,20 @@ impl End {
 impl From<KeyRange> for Span {
     fn from(range: KeyRange) -> Span {
         match range {
-            KeyRange::Between(start, end) => Span { start, end: End::At(end) },
-            KeyRange::From(start) => Span { start, end: End::Never },
-            KeyRange::Single(key) => Span { end: End::At([&key, &[0][..]].concat().into()), start: key },
+            KeyRange::Between(start, end) => Span { start, end: RangeEnd::At(end) },
+            KeyRange::From(start) => Span { start, end: RangeEnd::Never },
+            KeyRange::Single(key) => Span { end: RangeEnd::At([&key, &[0][..]].concat().into()), start: key },
         }
     }
 }
 
-impl<Id> Default for Intervals<Id> {
+impl<Id> Default for IntervalTree<Id> {
     fn default() -> Self {
-        Intervals { root: None, rng_state: 0 }
+        IntervalTree { root: None, rng_state: 0 }
     }
 }
 
-impl<Id: Ord> Intervals<Id> {
+impl<Id: Ord> IntervalTree<Id> {
     pub fn insert(&mut self, range: KeyRange, id: Id) {
         let span = Span::from(range);
         if let Some(node) = find(&mut self.root, &span) {
@@ -108,7 +108,7 @@ impl<Id: Ord> Intervals<Id> {
     }
 
     /// Returns the watchers whose ranges contain the key, in no particular order.
-    pub fn watching<'a>(&'a self, key: &'a [u8]) -> impl Iterator<Item = &'a Id> {
+    pub fn watchers_of<'a>(&'a self, key: &'a [u8]) -> impl Iterator<Item = &'a Id> {
         TreeIter { waiting: self.root.as_deref().into_iter().collect(), key: Some(key) }.flatten()
     }
 
@@ -255,7 +255,7 @@ mod tests {
             steps in proptest::collection::vec((any::<bool>(), range(), 0..3_u8), 0..200),
             keys in proptest::collection::vec(key(), 1..20),
         ) {
-            let mut intervals = Intervals::default();
+            let mut intervals = IntervalTree::default();
             // A range can be written in more than one way.
             let mut list: BTreeMap<(Span, u8), KeyRange> = BTreeMap::new();
             for (comes, range, id) in steps {
@@ -273,7 +273,7 @@ mod tests {
             }
             let sorted = |mut ids: Vec<u8>| { ids.sort_unstable(); ids };
             for key in keys {
-                let found = sorted(intervals.watching(&key).copied().collect());
+                let found = sorted(intervals.watchers_of(&key).copied().collect());
                 let expected = list.iter().filter(|(_, range)| range.contains(&key)).map(|((_, id), _)| *id);
                 prop_assert_eq!(found, sorted(expected.collect()));
             }
@@ -284,7 +284,7 @@ mod tests {
 
     #[test]
     fn ranges_in_order_make_a_flat_tree() {
-        let mut intervals = Intervals::default();
+        let mut intervals = IntervalTree::default();
         for n in 0..100_000_u32 {
             let key = |n: u32| Bytes::copy_from_slice(&n.to_be_bytes());
             intervals.insert(KeyRange::Between(key(n), key(n + 1)), 0);

@@ -27,7 +27,7 @@
 //! ```
 
 use crate::kv::Revision;
-use crate::record::{HasFields as _, Record};
+use crate::record::{HasFields as _, StoredVersion};
 
 /// The uncompacted versions of one key, oldest first. The store removes an index that a compaction has emptied.
 #[derive(Debug, Default)]
@@ -45,16 +45,16 @@ enum Versions {
 #[derive(Debug)]
 struct Version {
     sub: i64,
-    kv: Record,
+    kv: StoredVersion,
 }
 
 impl Version {
-    fn main(&self) -> i64 {
+    fn main_revision(&self) -> i64 {
         self.kv.fields().mod_revision
     }
 
     fn revision(&self) -> Revision {
-        Revision { main: self.main(), sub: self.sub }
+        Revision { main: self.main_revision(), sub: self.sub }
     }
 }
 
@@ -73,7 +73,7 @@ impl Versions {
     }
 
     /// Passes the versions to `change` as a `Vec`, and stores a single remaining version inline again.
-    fn change(&mut self, change: impl FnOnce(&mut Vec<Version>)) {
+    fn modify_as_vec(&mut self, change: impl FnOnce(&mut Vec<Version>)) {
         let mut list = match std::mem::take(self) {
             Versions::One(version) => vec![version],
             Versions::Many(versions) => versions,
@@ -91,7 +91,7 @@ impl Versions {
 
 impl KeyIndex {
     /// Appends a version, which must be newer than all others.
-    pub fn push(&mut self, revision: Revision, kv: Record) {
+    pub fn push(&mut self, revision: Revision, kv: StoredVersion) {
         assert!(
             self.last().is_none_or(|last| last.revision() < revision),
             "a version must be newer than all before it"
@@ -101,7 +101,7 @@ impl KeyIndex {
         match self.versions.list() {
             // Store the first version inline, without allocating a list.
             [] => self.versions = Versions::One(version),
-            _ => self.versions.change(|list| list.push(version)),
+            _ => self.versions.modify_as_vec(|list| list.push(version)),
         }
     }
 
@@ -111,36 +111,36 @@ impl KeyIndex {
 
     /// Returns whether the newest version has this main revision.
     pub fn changed_at(&self, main: i64) -> bool {
-        self.last().is_some_and(|last| last.main() == main)
+        self.last().is_some_and(|last| last.main_revision() == main)
     }
 
     /// Returns the current version, unless the key is deleted.
-    pub fn current(&self) -> Option<&Record> {
+    pub fn current(&self) -> Option<&StoredVersion> {
         self.last().map(|v| &v.kv).filter(|kv| !kv.fields().is_tombstone())
     }
 
     /// Returns the version that was current at the main revision `at`.
-    pub fn get(&self, at: i64) -> Option<&Record> {
+    pub fn get(&self, at: i64) -> Option<&StoredVersion> {
         let versions = self.versions.list();
-        let next = versions.partition_point(|v| v.main() <= at);
+        let next = versions.partition_point(|v| v.main_revision() <= at);
         let found = &versions[next.checked_sub(1)?];
         (!found.kv.fields().is_tombstone()).then_some(&found.kv)
     }
 
     /// Removes the versions that no read or watch at or after `at` needs, and passes them to `dropped`.
-    pub fn compact(&mut self, at: i64, mut dropped: impl FnMut(Revision, Record)) {
+    pub fn compact(&mut self, at: i64, mut dropped: impl FnMut(Revision, StoredVersion)) {
         let versions = self.versions.list();
-        let not_newer = versions.partition_point(|v| v.main() <= at);
+        let not_newer = versions.partition_point(|v| v.main_revision() <= at);
         let Some(kept) = not_newer.checked_sub(1) else {
             return;
         };
-        let watchable = |v: &Version| v.kv.fields().is_tombstone() && v.main() == at;
+        let watchable = |v: &Version| v.kv.fields().is_tombstone() && v.main_revision() == at;
         let is_dropped = versions[kept].kv.fields().is_tombstone() && !watchable(&versions[kept]);
         let end = kept + usize::from(is_dropped);
         if end == 0 {
             return;
         }
-        self.versions.change(|list| {
+        self.versions.modify_as_vec(|list| {
             for v in list.extract_if(..end, |v| !watchable(v)) {
                 dropped(v.revision(), v.kv);
             }
@@ -153,7 +153,7 @@ impl KeyIndex {
     }
 
     /// Returns every version, oldest first.
-    pub fn versions(&self) -> impl Iterator<Item = (Revision, &Record)> {
+    pub fn versions(&self) -> impl Iterator<Item = (Revision, &StoredVersion)> {
         self.versions.list().iter().map(|v| (v.revision(), &v.kv))
     }
 }
@@ -169,14 +169,14 @@ mod tests {
         let mut index = KeyIndex::default();
         for (main, version) in [(2, 1), (4, 2), (6, 0), (8, 1), (10, 0)] {
             let kv = KeyValue { key: Bytes::from_static(b"k"), mod_revision: main, version, ..KeyValue::default() };
-            index.push(Revision { main, sub: 0 }, Record::new(kv, None));
+            index.push(Revision { main, sub: 0 }, StoredVersion::new(kv, None));
         }
         index
     }
 
     fn shape(index: &KeyIndex) -> Vec<Vec<i64>> {
         let generations = index.versions.list().split_inclusive(|v| v.kv.fields().is_tombstone());
-        generations.map(|g| g.iter().map(Version::main).collect()).collect()
+        generations.map(|g| g.iter().map(Version::main_revision).collect()).collect()
     }
 
     #[test]

@@ -25,7 +25,7 @@ pub struct KeyValue {
 }
 
 impl KeyValue {
-    pub fn bytes(&self) -> usize {
+    pub fn size_bytes(&self) -> usize {
         self.key.len() + self.value.len()
     }
 
@@ -52,9 +52,9 @@ impl Event {
     }
 
     /// Returns the size of the keys and values of both versions.
-    pub fn bytes(&self) -> usize {
-        let prev = self.prev.as_ref().map_or(0, |prev| prev.bytes());
-        self.kv.bytes() + prev
+    pub fn size_bytes(&self) -> usize {
+        let prev = self.prev.as_ref().map_or(0, |prev| prev.size_bytes());
+        self.kv.size_bytes() + prev
     }
 }
 

@@ -78,7 +78,7 @@ impl Leases {
     }
 
     /// Moves a key from the lease of its old version to that of its new one. 0 means no lease.
-    pub(crate) fn reattach(&mut self, key: &Bytes, from: i64, to: i64) {
+    pub(crate) fn reattach_key(&mut self, key: &Bytes, from: i64, to: i64) {
         if from == to {
             return;
         }
@@ -102,7 +102,7 @@ impl Expiry {
     /// Gives every lease its full TTL again, for a new or restarted leader.
     ///
     /// Deadlines of leases with many keys are spread out, because deleting all Events at once would stall other writes.
-    pub fn promote(leases: &Leases, now_ms: u64) -> Expiry {
+    pub fn for_new_leader(leases: &Leases, now_ms: u64) -> Expiry {
         let mut expiry = Expiry::default();
         let mut large = Vec::new();
         for (id, lease) in leases.iter() {
@@ -174,9 +174,9 @@ mod tests {
         let all = [(1, 600, 1000), (2, 60, 1000), (3, 60, 400), (4, 60, 1), (5, 60, 1000)];
         for (id, ttl_seconds, keys) in all {
             leases.grant(id, ttl_seconds).expect("a new lease");
-            (0..keys).for_each(|key| leases.reattach(&format!("{id}/{key}").into(), 0, id));
+            (0..keys).for_each(|key| leases.reattach_key(&format!("{id}/{key}").into(), 0, id));
         }
-        let expiry = Expiry::promote(&leases, 0);
+        let expiry = Expiry::for_new_leader(&leases, 0);
         assert_eq!(all.map(|(id, ..)| expiry.deadline_ms(id)), [600_000, 60_000, 60_250, 60_000, 60_350].map(Some));
     }
 
@@ -188,7 +188,7 @@ mod tests {
         assert_eq!(leases.grant(2, 3), Err(Error::LeaseExists));
         assert_eq!(leases.grant(3, i64::MAX), Err(Error::LeaseTtlTooLarge));
 
-        let mut expiry = Expiry::promote(&leases, 1_000);
+        let mut expiry = Expiry::for_new_leader(&leases, 1_000);
         assert_eq!(expiry.next_deadline_ms(), Some(4_000));
         assert_eq!(expiry.expired(3_999, 10), Vec::<i64>::new());
         assert_eq!(expiry.expired(6_000, 10), vec![2, 1]);

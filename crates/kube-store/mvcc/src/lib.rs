@@ -9,7 +9,7 @@
 //! - Revisions only increase. A transaction that changes nothing gets none.
 //! - A command either applies completely, or fails before it has changed anything.
 //! - Keys and values are shared [`bytes::Bytes`]. Readers and watchers never copy them, except for the values that
-//!   [`Store::with_compression`] compresses.
+//!   [`Store::compressed`] compresses.
 //! - `compacted <= revision`, and every revision from `compacted` on can be read and watched.
 //!
 //! # Worked example
@@ -62,11 +62,11 @@ mod watch;
 
 pub use error::Error;
 pub use filter::Filter;
-pub use history::{Batch, History, HistoryPart, Limits, Transaction};
+pub use history::{Batch, History, Limits, Transaction, TransactionChunk};
 pub use kv::{Event, KeyRange, KeyValue, Revision};
 pub use lease::{Expiry, LEASE_BYTES, Lease, Leases};
-pub use range::{Bounds, Order, Range, RangeResult, Selection, Target};
-pub use record::{Compressor, Record};
-pub use store::{DeleteRange, DeleteResult, Put, PutResult, Store, Unsaved};
-pub use txn::{Compare, Op, OpResult, Relation, Txn, TxnResult, Value};
+pub use range::{Bounds, Order, Range, RangeResult, Selection, SortTarget};
+pub use record::{Compressor, StoredVersion};
+pub use store::{DeleteRange, DeleteResult, Put, PutResult, Store, UnsavedChanges};
+pub use txn::{Compare, CompareOperand, CompareOperator, Op, OpResult, Txn, TxnResult};
 pub use watch::Registry;

@@ -9,12 +9,12 @@ use bytes::Bytes;
 
 use crate::kv::KeyRange;
 
-const MAX_LISTS: usize = 64;
+const MAX_CACHED_LISTS: usize = 64;
 
 #[derive(Debug, Default)]
-pub(crate) struct PageCounts(Mutex<VecDeque<(i64, KeyRange, usize)>>);
+pub(crate) struct RemainingKeyCounts(Mutex<VecDeque<(i64, KeyRange, usize)>>);
 
-impl PageCounts {
+impl RemainingKeyCounts {
     /// Records that `count` of `keys` are greater than `last` at `revision`.
     pub fn insert(&self, revision: i64, keys: &KeyRange, last: &[u8], count: usize) {
         let start = Bytes::from([last, &[0]].concat());
@@ -24,7 +24,7 @@ impl PageCounts {
             KeyRange::From(_) => KeyRange::From(start),
         };
         let mut lists = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        lists.truncate(MAX_LISTS - 1);
+        lists.truncate(MAX_CACHED_LISTS - 1);
         lists.push_front((revision, rest, count));
     }
 

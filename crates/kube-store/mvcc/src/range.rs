@@ -4,7 +4,7 @@ use std::cmp::Ordering;
 use std::sync::Arc;
 
 use crate::kv::{KeyRange, KeyValue};
-use crate::record::{Fields, HasFields, Record};
+use crate::record::{HasFields, StoredVersion, VersionFields};
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub enum Order {
@@ -15,7 +15,7 @@ pub enum Order {
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub enum Target {
+pub enum SortTarget {
     #[default]
     Key,
     Version,
@@ -34,7 +34,7 @@ pub struct Bounds {
 }
 
 impl Bounds {
-    fn contain(&self, kv: Fields<'_>) -> bool {
+    fn contain(&self, kv: VersionFields<'_>) -> bool {
         let within = |value: i64, min: i64, max: i64| (min == 0 || value >= min) && (max == 0 || value <= max);
         within(kv.mod_revision, self.min_mod, self.max_mod)
             && within(kv.create_revision, self.min_create, self.max_create)
@@ -49,7 +49,7 @@ pub struct Range {
     /// 0 means the latest revision.
     pub revision: i64,
     pub order: Order,
-    pub target: Target,
+    pub target: SortTarget,
     pub bounds: Bounds,
     /// The caller needs no values. The result may still hold them, so the caller must omit them from its response.
     pub keys_only: bool,
@@ -64,7 +64,7 @@ impl Range {
             limit: 0,
             revision: 0,
             order: Order::None,
-            target: Target::Key,
+            target: SortTarget::Key,
             bounds: Bounds::default(),
             keys_only: false,
             count_only: false,
@@ -82,20 +82,20 @@ impl Range {
     /// than the key without an order means ascending.
     fn effective_order(&self) -> Order {
         match (self.target, self.order) {
-            (Target::Key, Order::Ascend) => Order::None,
-            (Target::Key, order) => order,
+            (SortTarget::Key, Order::Ascend) => Order::None,
+            (SortTarget::Key, order) => order,
             (_, Order::None) => Order::Ascend,
             (_, order) => order,
         }
     }
 
-    fn compare(&self, a: Fields<'_>, b: Fields<'_>) -> Ordering {
+    fn compare(&self, a: VersionFields<'_>, b: VersionFields<'_>) -> Ordering {
         match self.target {
-            Target::Key => a.key.cmp(b.key),
-            Target::Version => a.version.cmp(&b.version),
-            Target::Create => a.create_revision.cmp(&b.create_revision),
-            Target::Mod => a.mod_revision.cmp(&b.mod_revision),
-            Target::Value => a.value.cmp(b.value),
+            SortTarget::Key => a.key.cmp(b.key),
+            SortTarget::Version => a.version.cmp(&b.version),
+            SortTarget::Create => a.create_revision.cmp(&b.create_revision),
+            SortTarget::Mod => a.mod_revision.cmp(&b.mod_revision),
+            SortTarget::Value => a.value.cmp(b.value),
         }
     }
 }
@@ -104,23 +104,23 @@ impl Range {
 #[derive(Debug)]
 pub struct Selection<'a> {
     pub(crate) range: &'a Range,
-    pub(crate) records: Vec<Record>,
+    pub(crate) records: Vec<StoredVersion>,
     pub(crate) count: usize,
     pub(crate) revision: i64,
 }
 
 impl Selection<'_> {
     /// Applies the request's bounds, order and limit, and decompresses the result. This needs no access to the store.
-    pub fn load(mut self) -> RangeResult {
+    pub fn into_result(mut self) -> RangeResult {
         let records = std::mem::take(&mut self.records);
         match self.range.target {
-            Target::Value => self.finish(records.iter().map(Record::load).collect(), Arc::clone),
-            _ if self.range.keys_only => self.finish(records, Record::load_key),
-            _ => self.finish(records, Record::load),
+            SortTarget::Value => self.sort_and_limit(records.iter().map(StoredVersion::load).collect(), Arc::clone),
+            _ if self.range.keys_only => self.sort_and_limit(records, StoredVersion::load_ignoring_value),
+            _ => self.sort_and_limit(records, StoredVersion::load),
         }
     }
 
-    fn finish<R: HasFields>(&self, mut kvs: Vec<R>, load: fn(&R) -> Arc<KeyValue>) -> RangeResult {
+    fn sort_and_limit<R: HasFields>(&self, mut kvs: Vec<R>, load: fn(&R) -> Arc<KeyValue>) -> RangeResult {
         let Selection { range, count, revision, .. } = *self;
         kvs.retain(|kv| range.bounds.contain(kv.fields()));
         match range.effective_order() {

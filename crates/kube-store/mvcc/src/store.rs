@@ -7,13 +7,13 @@ use bytes::Bytes;
 use packed::Packer;
 
 use crate::error::Error;
-use crate::history::{History, RECENT_BYTES};
+use crate::history::{History, UNCOMPRESSED_EVENT_BYTES};
 use crate::key_index::KeyIndex;
 use crate::kv::{KeyRange, KeyValue, Revision};
 use crate::lease::{LEASE_BYTES, Leases};
-use crate::page_counts::PageCounts;
+use crate::page_counts::RemainingKeyCounts;
 use crate::range::{Range, RangeResult, Selection};
-use crate::record::{HasFields as _, Record, StoredEvent};
+use crate::record::{HasFields as _, StoredEvent, StoredVersion};
 
 /// The size of a version in addition to its key and value, for its entries in the index, history and checkpoint.
 const VERSION_OVERHEAD_BYTES: usize = 256;
@@ -49,8 +49,8 @@ pub struct DeleteResult {
 
 /// The versions that the next checkpoint must write and remove.
 #[derive(Debug, Default)]
-pub struct Unsaved {
-    pub written: Vec<(Revision, Record)>,
+pub struct UnsavedChanges {
+    pub written: Vec<(Revision, StoredVersion)>,
     pub removed: Vec<Revision>,
     /// The total size of the written versions, including those that were compacted since.
     pub written_bytes: usize,
@@ -65,11 +65,11 @@ pub struct Store {
     compacted: i64,
     size_bytes: usize,
     live_keys: usize,
-    changes: Unsaved,
+    changes: UnsavedChanges,
     /// The number of records that compactions removed from `changes`. They still count towards triggering a checkpoint.
     cancelled_changes: usize,
     packer: Option<Packer>,
-    page_counts: PageCounts,
+    page_counts: RemainingKeyCounts,
 }
 
 impl Default for Store {
@@ -83,10 +83,10 @@ impl Default for Store {
             compacted: 0,
             size_bytes: 0,
             live_keys: 0,
-            changes: Unsaved::default(),
+            changes: UnsavedChanges::default(),
             cancelled_changes: 0,
             packer: None,
-            page_counts: PageCounts::default(),
+            page_counts: RemainingKeyCounts::default(),
         }
     }
 }
@@ -125,15 +125,15 @@ impl Store {
     }
 
     pub fn range(&self, range: &Range) -> Result<RangeResult, Error> {
-        self.select(range).map(Selection::load)
+        self.select_range(range).map(Selection::into_result)
     }
 
     /// Like [`Store::range`], so that the caller can release its lock before values are decompressed.
-    pub fn select<'a>(&self, range: &'a Range) -> Result<Selection<'a>, Error> {
+    pub fn select_range<'a>(&self, range: &'a Range) -> Result<Selection<'a>, Error> {
         self.check_revision(range.revision)?;
         let continues = range.limit > 0 && range.revision > 0;
         let known = if continues { self.page_counts.take(range.revision, &range.keys) } else { None };
-        let selection = self.collect(range, self.revision, known);
+        let selection = self.collect_range(range, self.revision, known);
         if range.limit > 0 && selection.records.len() > range.limit {
             let at = if range.revision > 0 { range.revision } else { self.revision };
             let last = selection.records[range.limit - 1].fields().key;
@@ -164,7 +164,7 @@ impl Store {
     }
 
     /// Finds the versions in a range. It walks the whole range to count the keys, unless their number is `known`.
-    fn collect<'a>(&self, range: &'a Range, newest: i64, known: Option<usize>) -> Selection<'a> {
+    fn collect_range<'a>(&self, range: &'a Range, newest: i64, known: Option<usize>) -> Selection<'a> {
         let at = if range.revision > 0 { range.revision } else { newest };
         let limit = if range.count_only { 0 } else { range.fetch_limit() };
         let mut kvs = Vec::new();
@@ -183,14 +183,14 @@ impl Store {
     }
 
     /// Returns the current versions of a range, in key order.
-    pub(crate) fn current(&self, keys: &KeyRange) -> impl Iterator<Item = &Record> {
+    pub(crate) fn current_versions(&self, keys: &KeyRange) -> impl Iterator<Item = &StoredVersion> {
         self.index.range::<[u8], _>(keys.bounds()).filter_map(|(_, key)| key.current())
     }
 
     pub fn put(&mut self, put: Put) -> Result<PutResult, Error> {
         self.check_lease(&put)?;
         self.check_key_exists(&put)?;
-        let mut write = self.write();
+        let mut write = self.begin_write();
         let result = write.put(put);
         write.commit();
         Ok(result)
@@ -218,20 +218,20 @@ impl Store {
     }
 
     pub fn delete_range(&mut self, delete: &DeleteRange) -> DeleteResult {
-        let mut write = self.write();
+        let mut write = self.begin_write();
         let result = write.delete_range(delete);
         write.commit();
         result
     }
 
-    pub fn grant(&mut self, id: i64, ttl_seconds: i64) -> Result<(), Error> {
+    pub fn grant_lease(&mut self, id: i64, ttl_seconds: i64) -> Result<(), Error> {
         self.leases.grant(id, ttl_seconds)
     }
 
     /// Revokes a lease and deletes its keys, in one transaction.
-    pub fn revoke(&mut self, id: i64) -> Result<(), Error> {
+    pub fn revoke_lease(&mut self, id: i64) -> Result<(), Error> {
         let lease = self.leases.remove(id).ok_or(Error::LeaseNotFound)?;
-        let mut write = self.write();
+        let mut write = self.begin_write();
         for key in lease.keys {
             write.delete(key);
         }
@@ -254,20 +254,20 @@ impl Store {
         for key in self.history.compact(at) {
             self.compact_key(&key, at);
         }
-        self.cancel_unsaved(known_removals);
+        self.drop_compacted_unsaved(known_removals);
         self.packer.iter_mut().for_each(Packer::forget_unused);
         Ok(())
     }
 
     /// Raises the revision to at least `revision`, and compacts all history, so that skipped revisions are refused.
-    pub fn bump(&mut self, revision: i64) -> Result<(), Error> {
+    pub fn bump_revision(&mut self, revision: i64) -> Result<(), Error> {
         self.revision = revision.max(self.revision + 1);
         self.compact(self.revision)
     }
 
     /// Frees the versions that were compacted before a checkpoint saved them. It looks at the removals from `start` on.
-    fn cancel_unsaved(&mut self, start: usize) {
-        let Unsaved { written, removed, .. } = &mut self.changes;
+    fn drop_compacted_unsaved(&mut self, start: usize) {
+        let UnsavedChanges { written, removed, .. } = &mut self.changes;
         let Some(&(first, _)) = written.first() else { return };
         let mut unsaved: Vec<Revision> = removed.extract_if(start.., |revision| *revision >= first).collect();
         if !unsaved.is_empty() {
@@ -290,25 +290,25 @@ impl Store {
         }
     }
 
-    pub(crate) fn write(&mut self) -> Write<'_> {
-        Write { main: self.revision + 1, events: Vec::new(), store: self }
+    pub(crate) fn begin_write(&mut self) -> WriteTxn<'_> {
+        WriteTxn { main: self.revision + 1, events: Vec::new(), store: self }
     }
 
     /// Returns the changes since the last call, for a checkpoint. Versions that were written and compacted in between
     /// are omitted.
-    pub fn take_unsaved(&mut self) -> Unsaved {
+    pub fn take_unsaved(&mut self) -> UnsavedChanges {
         self.cancelled_changes = 0;
         self.changes.removed.sort_unstable();
         std::mem::take(&mut self.changes)
     }
 
     /// Returns an upper bound of the number of records in the next [`Store::take_unsaved`].
-    pub fn changed(&self) -> usize {
+    pub fn unsaved_record_count(&self) -> usize {
         self.changes.written.len() + self.changes.removed.len() + self.cancelled_changes
     }
 
     /// Returns the size of the versions written since the last checkpoint.
-    pub fn changed_bytes(&self) -> usize {
+    pub fn unsaved_bytes(&self) -> usize {
         self.changes.written_bytes
     }
 
@@ -318,7 +318,7 @@ impl Store {
     }
 
     /// Like [`Store::records`], but leaves it to the caller to decompress one value at a time.
-    pub fn snapshot(&self) -> Vec<(Revision, Record)> {
+    pub fn snapshot(&self) -> Vec<(Revision, StoredVersion)> {
         let versions = self.index.values().flat_map(KeyIndex::versions);
         let mut records: Vec<_> = versions.map(|(rev, kv)| (rev, kv.clone())).collect();
         records.sort_unstable_by_key(|(revision, _)| *revision);
@@ -335,7 +335,7 @@ impl Store {
         records: impl IntoIterator<Item = (Revision, KeyValue)>,
     ) -> Result<Store, Error> {
         let mut packer = self.packer.is_some().then(Packer::default);
-        let records = records.into_iter().map(|(at, kv)| (at, Record::new(kv, packer.as_mut())));
+        let records = records.into_iter().map(|(at, kv)| (at, StoredVersion::new(kv, packer.as_mut())));
         self.restore_records(revision, compacted, leases, records)
     }
 
@@ -345,7 +345,7 @@ impl Store {
         revision: i64,
         compacted: i64,
         leases: impl IntoIterator<Item = (i64, i64)>,
-        records: impl IntoIterator<Item = (Revision, Record)>,
+        records: impl IntoIterator<Item = (Revision, StoredVersion)>,
     ) -> Result<Store, Error> {
         let mut store = Store { revision: 0, ..self };
         for (id, ttl_seconds) in leases {
@@ -362,7 +362,7 @@ impl Store {
                 store.revision = at.main;
             }
             let key = Bytes::copy_from_slice(record.fields().key);
-            let (event, before) = store.insert(at, key, |key, _, _| record.sharing_key(key));
+            let (event, before) = store.insert_version(at, key, |key, _, _| record.with_shared_key(key));
             if at.main >= compacted {
                 events.push(event);
             } else if before.is_some() || event.kv.fields().is_tombstone() {
@@ -389,12 +389,12 @@ impl Store {
     /// Adds a version to the index and moves its key between leases. `next` builds it from the key that all versions
     /// share and from the current version. Returns the event and the replaced version. `key` may be kept, so it must
     /// not be a slice of a request.
-    fn insert(
+    fn insert_version(
         &mut self,
         at: Revision,
         key: Bytes,
-        next: impl FnOnce(Bytes, Option<&Record>, Option<&mut Packer>) -> Record,
-    ) -> (StoredEvent, Option<Record>) {
+        next: impl FnOnce(Bytes, Option<&StoredVersion>, Option<&mut Packer>) -> StoredVersion,
+    ) -> (StoredEvent, Option<StoredVersion>) {
         let entry = self.index.entry(key);
         let key = entry.key().clone();
         let index = entry.or_default();
@@ -410,7 +410,7 @@ impl Store {
         };
         index.push(at, record.clone());
         let before = prev.as_ref().map_or(0, |prev| prev.fields().lease);
-        self.leases.reattach(kv.key, before, kv.lease);
+        self.leases.reattach_key(kv.key, before, kv.lease);
         self.size_bytes += quota_bytes(&record);
         self.live_keys += usize::from(prev.is_none() && !kv.is_tombstone());
         self.live_keys -= usize::from(prev.is_some() && kv.is_tombstone());
@@ -418,40 +418,40 @@ impl Store {
     }
 }
 
-fn total_bytes(kv: &Record) -> usize {
-    kv.bytes() + VERSION_OVERHEAD_BYTES
+fn total_bytes(kv: &StoredVersion) -> usize {
+    kv.uncompressed_bytes() + VERSION_OVERHEAD_BYTES
 }
 
 /// Returns the size that a version counts against the quota.
 ///
 /// Tombstones are free, so that deleting and compacting everything makes room, although the newest tombstones stay
 /// until the next compaction. They are still bounded, because each follows a version that counts until it is compacted.
-fn quota_bytes(kv: &Record) -> usize {
+fn quota_bytes(kv: &StoredVersion) -> usize {
     if kv.fields().is_tombstone() { 0 } else { total_bytes(kv) }
 }
 
 /// A write transaction in progress. Its changes enter the index at once, so that its own reads see them, and enter the
 /// history on [`WriteTxn::commit`].
-pub(crate) struct Write<'a> {
+pub(crate) struct WriteTxn<'a> {
     store: &'a mut Store,
     main: i64,
     events: Vec<StoredEvent>,
 }
 
-impl Write<'_> {
+impl WriteTxn<'_> {
     /// Returns the revision that reads within this transaction see.
     pub(crate) fn visible_revision(&self) -> i64 {
         self.main - i64::from(self.events.is_empty())
     }
 
     pub(crate) fn range(&self, range: &Range) -> RangeResult {
-        self.store.collect(range, self.visible_revision(), None).load()
+        self.store.collect_range(range, self.visible_revision(), None).into_result()
     }
 
     pub(crate) fn put(&mut self, put: Put) -> PutResult {
         let main = self.main;
         let Put { key, value, lease, prev_kv, ignore_value, ignore_lease } = put;
-        let prev = self.push(key, |key, kept| KeyValue {
+        let prev = self.push_version(key, |key, kept| KeyValue {
             create_revision: kept.map_or(main, |kv| kv.fields().create_revision),
             mod_revision: main,
             version: kept.map_or(1, |kv| kv.fields().version + 1),
@@ -469,29 +469,34 @@ impl Write<'_> {
     }
 
     pub(crate) fn delete_range(&mut self, delete: &DeleteRange) -> DeleteResult {
-        let deleted: Vec<Record> = self.store.current(&delete.keys).cloned().collect();
+        let deleted: Vec<StoredVersion> = self.store.current_versions(&delete.keys).cloned().collect();
         for kv in &deleted {
             self.delete(kv.fields().key.clone());
         }
         DeleteResult {
             deleted: deleted.len(),
             revision: self.visible_revision(),
-            prev_kvs: if delete.prev_kv { deleted.iter().map(Record::load).collect() } else { Vec::new() },
+            prev_kvs: if delete.prev_kv { deleted.iter().map(StoredVersion::load).collect() } else { Vec::new() },
         }
     }
 
     /// Deletes a key that exists.
     fn delete(&mut self, key: Bytes) {
         let main = self.main;
-        self.push(key, |key, _| KeyValue::tombstone(key, main));
+        self.push_version(key, |key, _| KeyValue::tombstone(key, main));
     }
 
     /// Adds a version, and returns the one that it replaces.
-    fn push(&mut self, key: Bytes, next: impl FnOnce(Bytes, Option<&Record>) -> KeyValue) -> Option<Record> {
+    fn push_version(
+        &mut self,
+        key: Bytes,
+        next: impl FnOnce(Bytes, Option<&StoredVersion>) -> KeyValue,
+    ) -> Option<StoredVersion> {
         let sub = i64::try_from(self.events.len()).expect("fewer changes than i64 can count");
         let (at, key) = (Revision { main: self.main, sub }, Bytes::copy_from_slice(&key));
-        let (event, prev) =
-            self.store.insert(at, key, |key, prev, packer| Record::after(prev, next(key, prev), packer));
+        let (event, prev) = self.store.insert_version(at, key, |key, prev, packer| {
+            StoredVersion::new_after_previous(prev, next(key, prev), packer)
+        });
         self.store.changes.written.push((at, event.kv.clone()));
         self.store.changes.written_bytes += total_bytes(&event.kv);
         self.events.push(event);
@@ -503,6 +508,6 @@ impl Write<'_> {
             return;
         }
         self.store.revision = self.main;
-        self.store.close_transaction(&mut self.events, RECENT_BYTES);
+        self.store.close_transaction(&mut self.events, UNCOMPRESSED_EVENT_BYTES);
     }
 }

@@ -25,31 +25,31 @@ use bytes::Bytes;
 use crate::error::Error;
 use crate::kv::{KeyRange, KeyValue};
 use crate::range::{Range, RangeResult};
-use crate::record::{Fields, HasFields as _};
-use crate::store::{DeleteRange, DeleteResult, Put, PutResult, Store, Write};
+use crate::record::{HasFields as _, VersionFields};
+use crate::store::{DeleteRange, DeleteResult, Put, PutResult, Store, WriteTxn};
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Relation {
+pub enum CompareOperator {
     Equal,
     NotEqual,
     Greater,
     Less,
 }
 
-impl Relation {
+impl CompareOperator {
     fn holds(self, order: Ordering) -> bool {
         match self {
-            Relation::Equal => order.is_eq(),
-            Relation::NotEqual => order.is_ne(),
-            Relation::Greater => order.is_gt(),
-            Relation::Less => order.is_lt(),
+            CompareOperator::Equal => order.is_eq(),
+            CompareOperator::NotEqual => order.is_ne(),
+            CompareOperator::Greater => order.is_gt(),
+            CompareOperator::Less => order.is_lt(),
         }
     }
 }
 
 /// The field that is compared, and the operand.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Value {
+pub enum CompareOperand {
     Version(i64),
     Create(i64),
     Mod(i64),
@@ -62,32 +62,32 @@ pub enum Value {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Compare {
     pub keys: KeyRange,
-    pub relation: Relation,
-    pub value: Value,
+    pub relation: CompareOperator,
+    pub value: CompareOperand,
 }
 
 impl Compare {
     fn holds(&self, store: &Store) -> bool {
-        let mut found = store.current(&self.keys).peekable();
+        let mut found = store.current_versions(&self.keys).peekable();
         if found.peek().is_none() {
             return match &self.value {
-                Value::Value(_) => false,
-                _ => self.holds_for(Fields::of(&KeyValue::default())),
+                CompareOperand::Value(_) => false,
+                _ => self.holds_for(VersionFields::of(&KeyValue::default())),
             };
         }
         match &self.value {
-            Value::Value(_) => found.all(|record| self.holds_for(record.load().fields())),
+            CompareOperand::Value(_) => found.all(|record| self.holds_for(record.load().fields())),
             _ => found.all(|record| self.holds_for(record.fields())),
         }
     }
 
-    fn holds_for(&self, kv: Fields<'_>) -> bool {
+    fn holds_for(&self, kv: VersionFields<'_>) -> bool {
         let order = match &self.value {
-            Value::Version(v) => kv.version.cmp(v),
-            Value::Create(v) => kv.create_revision.cmp(v),
-            Value::Mod(v) => kv.mod_revision.cmp(v),
-            Value::Lease(v) => kv.lease.cmp(v),
-            Value::Value(v) => kv.value.cmp(&v[..]),
+            CompareOperand::Version(v) => kv.version.cmp(v),
+            CompareOperand::Create(v) => kv.create_revision.cmp(v),
+            CompareOperand::Mod(v) => kv.mod_revision.cmp(v),
+            CompareOperand::Lease(v) => kv.lease.cmp(v),
+            CompareOperand::Value(v) => kv.value.cmp(&v[..]),
         };
         self.relation.holds(order)
     }
@@ -150,35 +150,35 @@ enum ChosenOp {
 
 impl ChosenTxn {
     /// Evaluates all comparisons, including nested ones, against the current state.
-    fn choose(txn: Txn, store: &Store) -> ChosenTxn {
+    fn choose_branches(txn: Txn, store: &Store) -> ChosenTxn {
         let succeeded = txn.compare.iter().all(|c| c.holds(store));
         let ops = if succeeded { txn.success } else { txn.failure };
         let choose = |op| match op {
             Op::Range(range) => ChosenOp::Range(range),
             Op::Put(put) => ChosenOp::Put(put),
             Op::Delete(delete) => ChosenOp::Delete(delete),
-            Op::Txn(txn) => ChosenOp::Txn(ChosenTxn::choose(txn, store)),
+            Op::Txn(txn) => ChosenOp::Txn(ChosenTxn::choose_branches(txn, store)),
         };
         ChosenTxn { succeeded, ops: ops.into_iter().map(choose).collect() }
     }
 
     /// Fails if any operation would. As in etcd, all puts are checked before the ranges.
     fn check(&self, store: &Store) -> Result<(), Error> {
-        self.each(&mut |op| if let ChosenOp::Put(put) = op { store.check_txn_put(put) } else { Ok(()) })?;
-        self.each(&mut |op| match op {
+        self.try_for_each_op(&mut |op| if let ChosenOp::Put(put) = op { store.check_txn_put(put) } else { Ok(()) })?;
+        self.try_for_each_op(&mut |op| match op {
             ChosenOp::Range(range) => store.check_txn_revision(range.revision),
             _ => Ok(()),
         })
     }
 
-    fn each(&self, check: &mut impl FnMut(&ChosenOp) -> Result<(), Error>) -> Result<(), Error> {
+    fn try_for_each_op(&self, check: &mut impl FnMut(&ChosenOp) -> Result<(), Error>) -> Result<(), Error> {
         self.ops.iter().try_for_each(|op| match op {
-            ChosenOp::Txn(txn) => txn.each(check),
+            ChosenOp::Txn(txn) => txn.try_for_each_op(check),
             op => check(op),
         })
     }
 
-    fn execute(self, write: &mut Write<'_>) -> TxnResult {
+    fn execute(self, write: &mut WriteTxn<'_>) -> TxnResult {
         let execute = |op| match op {
             ChosenOp::Range(range) => OpResult::Range(write.range(&range)),
             ChosenOp::Put(put) => OpResult::Put(write.put(put)),
@@ -189,10 +189,10 @@ impl ChosenTxn {
         TxnResult { succeeded: self.succeeded, results, revision: write.visible_revision() }
     }
 
-    fn read(self, store: &Store) -> Result<TxnResult, Error> {
+    fn execute_read_only(self, store: &Store) -> Result<TxnResult, Error> {
         let read = |op| match op {
             ChosenOp::Range(range) => store.range(&range).map(OpResult::Range),
-            ChosenOp::Txn(txn) => txn.read(store).map(OpResult::Txn),
+            ChosenOp::Txn(txn) => txn.execute_read_only(store).map(OpResult::Txn),
             ChosenOp::Put(_) | ChosenOp::Delete(_) => {
                 unreachable!("the caller made sure that the transaction only reads")
             }
@@ -207,9 +207,9 @@ impl ChosenTxn {
 
 impl Store {
     pub fn txn(&mut self, txn: Txn) -> Result<TxnResult, Error> {
-        let chosen = ChosenTxn::choose(txn, self);
+        let chosen = ChosenTxn::choose_branches(txn, self);
         chosen.check(self)?;
-        let mut write = self.write();
+        let mut write = self.begin_write();
         let result = chosen.execute(&mut write);
         write.commit();
         Ok(result)
@@ -218,8 +218,8 @@ impl Store {
     /// A transaction that only reads; see [`Txn::is_read_only`].
     pub fn read_txn(&self, txn: Txn) -> Result<TxnResult, Error> {
         assert!(txn.is_read_only(), "a reader may not write");
-        let chosen = ChosenTxn::choose(txn, self);
+        let chosen = ChosenTxn::choose_branches(txn, self);
         chosen.check(self)?;
-        chosen.read(self)
+        chosen.execute_read_only(self)
     }
 }

@@ -6,19 +6,19 @@ use std::ops::Range;
 use bytes::Bytes;
 
 use crate::history::Transaction;
-use crate::intervals::Intervals;
+use crate::intervals::IntervalTree;
 use crate::kv::KeyRange;
 
 /// Indexes watchers by the key or range that they watch. Watchers of single keys are in a hash map.
 #[derive(Debug)]
 pub struct Registry<Id> {
     keys: HashMap<Bytes, BTreeSet<Id>>,
-    ranges: Intervals<Id>,
+    ranges: IntervalTree<Id>,
 }
 
 impl<Id> Default for Registry<Id> {
     fn default() -> Self {
-        Registry { keys: HashMap::new(), ranges: Intervals::default() }
+        Registry { keys: HashMap::new(), ranges: IntervalTree::default() }
     }
 }
 
@@ -47,11 +47,11 @@ impl<Id: Ord> Registry<Id> {
 
     /// Returns the watchers whose key or range matches `key`.
     pub fn watching<'a>(&'a self, key: &'a [u8]) -> impl Iterator<Item = &'a Id> {
-        self.keys.get(key).into_iter().flatten().chain(self.ranges.watching(key))
+        self.keys.get(key).into_iter().flatten().chain(self.ranges.watchers_of(key))
     }
 
     /// Returns the watchers that have events in these transactions, each with the range of those revisions.
-    pub fn affected(&self, transactions: &[Transaction]) -> BTreeMap<Id, Range<i64>>
+    pub fn affected_watchers(&self, transactions: &[Transaction]) -> BTreeMap<Id, Range<i64>>
     where
         Id: Clone,
     {

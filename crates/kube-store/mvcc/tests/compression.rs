@@ -2,8 +2,8 @@
 
 use bytes::Bytes;
 use mvcc::{
-    Compare, DeleteRange, Filter, KeyRange, KeyValue, Limits, Op, Order, Put, Range, Relation, Store, Target, Txn,
-    Value,
+    Compare, CompareOperand, CompareOperator, DeleteRange, Filter, KeyRange, KeyValue, Limits, Op, Order, Put, Range,
+    SortTarget, Store, Txn,
 };
 use rand::prelude::*;
 
@@ -24,7 +24,7 @@ fn operation(rng: &mut StdRng, newest: i64) -> Op {
             revision: (newest - rng.random_range(0..20)).max(0),
             limit: rng.random_range(0..3),
             order: Order::Descend,
-            target: if rng.random() { Target::Value } else { Target::Mod },
+            target: if rng.random() { SortTarget::Value } else { SortTarget::Mod },
             ..Range::of(keys)
         }),
         n => Op::Put(Put { key: key(rng), value: value(rng), prev_kv, ignore_value: n == 4, ..Put::default() }),
@@ -50,8 +50,11 @@ fn compression_changes_no_result() {
         let rng = &mut StdRng::seed_from_u64(seed);
         let [mut plain, mut compressed] = [Store::default(), Store::compressed()];
         for step in 1..=600 {
-            let compare =
-                Compare { keys: KeyRange::Single(key(rng)), relation: Relation::Less, value: Value::Value(value(rng)) };
+            let compare = Compare {
+                keys: KeyRange::Single(key(rng)),
+                relation: CompareOperator::Less,
+                value: CompareOperand::Value(value(rng)),
+            };
             let [success, failure] = [1, 2].map(|n| (0..n).map(|_| operation(rng, plain.revision())).collect());
             let txn = Txn { compare: vec![compare], success, failure };
             assert!(plain.txn(txn.clone()) == compressed.txn(txn), "seed {seed}, step {step}");
@@ -70,8 +73,12 @@ fn compression_changes_no_result() {
             assert!(step % 40 != 0 || observe(&mut plain) == observe(&mut compressed), "seed {seed}, step {step}");
         }
         let uncompressed_bytes = |store: &Store| {
-            let part = store.history().part_keys(store.compacted(), usize::MAX).expect("not compacted");
-            part.transactions.iter().flat_map(|transaction| transaction.events()).map(mvcc::Event::bytes).sum::<usize>()
+            let part = store.history().read_keys_only(store.compacted(), usize::MAX).expect("not compacted");
+            part.transactions
+                .iter()
+                .flat_map(|transaction| transaction.events())
+                .map(mvcc::Event::size_bytes)
+                .sum::<usize>()
         };
         assert!(uncompressed_bytes(&compressed) < uncompressed_bytes(&plain));
     }

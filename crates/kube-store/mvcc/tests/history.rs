@@ -45,7 +45,10 @@ fn a_slightly_lagging_watcher_survives_a_compaction() {
     let seen = |from: i64, store: &Store| read(store, from, usize::MAX).map(|batch| batch.events[0].kv.mod_revision);
     let compacted = |at: i64| Error::Compacted { compact_revision: at };
     assert_eq!((seen(2, &store), seen(14, &store), seen(15, &store)), (Ok(2), Ok(14), Ok(15)));
-    assert_eq!((store.history().admit(14), store.history().admit(15)), (Err(compacted(15)), Ok(())));
+    assert_eq!(
+        (store.history().check_watch_start(14), store.history().check_watch_start(15)),
+        (Err(compacted(15)), Ok(()))
+    );
 
     (0..20).for_each(|_| put(&mut store, 1 << 20));
     store.compact(store.revision()).expect("the newest");
@@ -68,8 +71,8 @@ fn a_compaction_frees_versions_that_no_checkpoint_has_saved() {
     assert!(unsaved.upgrade().is_some());
     store.compact(store.revision()).expect("the current revision");
     assert!(unsaved.upgrade().is_none());
-    assert_eq!(store.changed(), 8, "four writes and four removals count towards the next checkpoint");
+    assert_eq!(store.unsaved_record_count(), 8, "four writes and four removals count towards the next checkpoint");
     let changes = store.take_unsaved();
     let written = Vec::from_iter(changes.written.iter().map(|(at, record)| (*at, record.load())));
-    assert_eq!((written, changes.removed, store.changed()), (store.records(), vec![saved], 0));
+    assert_eq!((written, changes.removed, store.unsaved_record_count()), (store.records(), vec![saved], 0));
 }

@@ -5,8 +5,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use mvcc::{
-    Compare, DeleteRange, Error, Filter, KeyRange, KeyValue, Limits, Op, OpResult, Put, Range, Registry, Relation,
-    Store, Txn, Value,
+    Compare, CompareOperand, CompareOperator, DeleteRange, Error, Filter, KeyRange, KeyValue, Limits, Op, OpResult,
+    Put, Range, Registry, Store, Txn,
 };
 use proptest::prelude::*;
 
@@ -133,8 +133,8 @@ fn run(store: &mut Store, model: &mut Model, command: &Command) {
             let txn = Txn {
                 compare: vec![Compare {
                     keys: KeyRange::Single(key(k)),
-                    relation: Relation::Equal,
-                    value: Value::Mod(expected),
+                    relation: CompareOperator::Equal,
+                    value: CompareOperand::Mod(expected),
                 }],
                 success: vec![Op::Put(put)],
                 failure: vec![Op::Range(Range::of(KeyRange::Single(key(k))))],
@@ -174,11 +174,11 @@ fn run(store: &mut Store, model: &mut Model, command: &Command) {
             assert_eq!(seen, expected, "a transaction reads its own writes");
         }
         Command::Grant(id) => {
-            assert_eq!(store.grant(id, 10).is_ok(), model.leases.insert(id));
+            assert_eq!(store.grant_lease(id, 10).is_ok(), model.leases.insert(id));
         }
         Command::Revoke(id) => {
             let known = model.leases.remove(&id);
-            assert_eq!(store.revoke(id).is_ok(), known);
+            assert_eq!(store.revoke_lease(id).is_ok(), known);
             if known {
                 let held = |kv: &&KeyValue| kv.lease == id;
                 let keys = model.state().values().filter(held);
@@ -269,8 +269,8 @@ fn watch_together(store: &Store, model: &Model) {
     let expected: Vec<_> = expected.collect();
     let limits = Limits { events: usize::MAX, bytes: usize::MAX };
     while let Some(from) = watchers.iter().map(|(next, ..)| *next).min() {
-        let part = store.history().part_keys(from, 2).expect("uncompacted");
-        for (n, revisions) in registry.affected(&part.transactions) {
+        let part = store.history().read_keys_only(from, 2).expect("uncompacted");
+        for (n, revisions) in registry.affected_watchers(&part.transactions) {
             let (next, filter, seen) = &mut watchers[n];
             let revisions = revisions.start.max(*next)..revisions.end;
             let batch = store.history().read(revisions, filter, limits, true).expect("uncompacted");

@@ -1,7 +1,7 @@
 //! Range options, one table row each.
 
 use bytes::Bytes;
-use mvcc::{Bounds, DeleteRange, KeyRange, Op, OpResult, Order, Put, Range, Store, Target, Txn};
+use mvcc::{Bounds, DeleteRange, KeyRange, Op, OpResult, Order, Put, Range, SortTarget, Store, Txn};
 
 /// Keys a=3, b=1, c=2 at revisions 2, 3, 4; then b again, at 5, as 9.
 fn store() -> Store {
@@ -30,11 +30,11 @@ fn range_options() {
     check(|r| r.limit = 3, "abc", false, 3);
     check(|r| r.count_only = true, "", false, 3);
     check(|r| r.order = Order::Descend, "cba", false, 3);
-    check(|r| r.target = Target::Value, "cab", false, 3);
-    check(|r| (r.target, r.revision) = (Target::Value, 4), "bca", false, 3);
-    check(|r| (r.target, r.order) = (Target::Mod, Order::Descend), "bca", false, 3);
-    check(|r| (r.target, r.limit) = (Target::Create, 1), "a", true, 3);
-    check(|r| (r.target, r.order) = (Target::Version, Order::Descend), "bac", false, 3);
+    check(|r| r.target = SortTarget::Value, "cab", false, 3);
+    check(|r| (r.target, r.revision) = (SortTarget::Value, 4), "bca", false, 3);
+    check(|r| (r.target, r.order) = (SortTarget::Mod, Order::Descend), "bca", false, 3);
+    check(|r| (r.target, r.limit) = (SortTarget::Create, 1), "a", true, 3);
+    check(|r| (r.target, r.order) = (SortTarget::Version, Order::Descend), "bac", false, 3);
     check(|r| r.revision = 3, "ab", false, 2);
     let min_mod = |min_mod| Bounds { min_mod, ..Bounds::default() };
     check(|r| r.bounds = min_mod(4), "bc", false, 3);

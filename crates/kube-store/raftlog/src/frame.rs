@@ -45,7 +45,7 @@ fn checksum(salt: u64, len: u32, number: u64, payload: &[u8]) -> u32 {
 }
 
 /// Clears `buf` and reserves space for the header. The caller appends the payload.
-pub(crate) fn begin(buf: &mut Vec<u8>) {
+pub(crate) fn begin_frame(buf: &mut Vec<u8>) {
     buf.clear();
     buf.resize(HEADER_BYTES, 0);
 }
@@ -73,7 +73,7 @@ impl Header {
         (len <= MAX_PAYLOAD_BYTES).then_some(Header { len, number, checksum })
     }
 
-    pub fn matches(&self, payload: &[u8], salt: u64) -> bool {
+    pub fn matches_checksum(&self, payload: &[u8], salt: u64) -> bool {
         let len = u32::try_from(self.len).expect("parsed from 32 bits");
         payload.len() == self.len && self.checksum == checksum(salt, len, self.number, payload)
     }

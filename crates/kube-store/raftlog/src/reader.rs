@@ -19,7 +19,7 @@ const CHUNK_BYTES: usize = 256 << 10;
 
 /// How the frames of a segment ended.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum End {
+pub(crate) enum SegmentEnd {
     /// The data after the last frame is not the next frame.
     Clean,
     /// The next frame has a header, but its payload is incomplete.
@@ -75,22 +75,24 @@ impl Reader {
         &mut self,
         next: &mut u64,
         mut visit: impl FnMut(Record) -> Result<(), &'static str>,
-    ) -> Result<End, Error> {
+    ) -> Result<SegmentEnd, Error> {
         loop {
-            let Some(header) = self.header(self.offset, *next..=*next) else { return Ok(End::Clean) };
-            let Some(payload) = self.payload(self.offset, &header) else { return Ok(End::Torn) };
+            let Some(header) = self.header(self.offset, *next..=*next) else { return Ok(SegmentEnd::Clean) };
+            let Some(payload) = self.payload(self.offset, &header) else { return Ok(SegmentEnd::Torn) };
             let length = HEADER_BYTES + payload.len();
             let mut payload = Bytes::copy_from_slice(payload);
             while !payload.is_empty() {
                 let record = Record::decode(&mut payload).ok_or("a record is malformed");
-                record.and_then(|record| self.take(record, &mut visit)).map_err(|what| self.damaged(what))?;
+                record
+                    .and_then(|record| self.handle_record(record, &mut visit))
+                    .map_err(|what| self.corruption_error(what))?;
             }
             self.offset += length;
             *next += 1;
         }
     }
 
-    fn take(
+    fn handle_record(
         &mut self,
         record: Record,
         visit: &mut impl FnMut(Record) -> Result<(), &'static str>,
@@ -113,7 +115,7 @@ impl Reader {
     /// Returns a frame's payload, if its checksum matches.
     fn payload(&self, at: usize, header: &Header) -> Option<&[u8]> {
         let payload = self.segment.payload[at + HEADER_BYTES..].get(..header.len)?;
-        header.matches(payload, self.salt).then_some(payload)
+        header.matches_checksum(payload, self.salt).then_some(payload)
     }
 
     /// Returns whether a sector at the position of the frame `next` is corrupt. A torn write does not count, because it
@@ -124,7 +126,7 @@ impl Reader {
     }
 
     /// Returns whether an intact frame numbered `after` or higher follows anywhere after the frames that were read.
-    pub fn frame_follows(&self, after: u64) -> bool {
+    pub fn has_later_frame(&self, after: u64) -> bool {
         let magic = frame::magic(self.salt);
         let finder = memchr::memmem::Finder::new(&magic);
         let find = |from: usize| finder.find(&self.segment.payload[from..]).map(|at| from + at);
@@ -138,17 +140,17 @@ impl Reader {
         &self.segment.payload[tail::block_start(self.offset)..self.offset]
     }
 
-    pub fn damaged(&self, what: &'static str) -> Error {
-        Error::Damaged { path: self.path.clone(), offset: sector::position(self.offset), what }
+    pub fn corruption_error(&self, what: &'static str) -> Error {
+        Error::Damaged { path: self.path.clone(), offset: sector::file_offset(self.offset), what }
     }
 }
 
 /// Returns the number of a segment's first batch. A segment gets its final name only once that batch is durable, so its
 /// absence is corruption.
-pub(crate) fn first_batch(path: &Path) -> Result<u64, Error> {
+pub(crate) fn first_batch_number(path: &Path) -> Result<u64, Error> {
     let mut sector = Vec::new();
     let file = File::open(path).map_err(io_error("open", path))?;
-    file.take(sector::position(HEADER_BYTES).next_multiple_of(tail::BLOCK))
+    file.take(sector::file_offset(HEADER_BYTES).next_multiple_of(tail::BLOCK))
         .read_to_end(&mut sector)
         .map_err(io_error("read", path))?;
     let mut begin = Payload::default();

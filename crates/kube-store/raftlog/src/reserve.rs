@@ -11,16 +11,16 @@ use nix::fcntl::{FallocateFlags, fallocate};
 
 /// Each reserved file has the size of a WAL segment.
 const FILE_BYTES: u32 = 16 << 20;
-const FILES: u32 = 4;
+const RESERVED_FILE_COUNT: u32 = 4;
 /// Freed space is allocated in steps of this size, because an allocation that does not fit may get nothing.
 const STEP_BYTES: u64 = 256 << 10;
 /// The checkpoint writes neighboring pages out of order, within about this distance.
-const WINDOW_BYTES: u64 = 2 << 20;
+const WRITE_REORDER_BYTES: u64 = 2 << 20;
 /// The reserve is refilled only if this much disk space stays free afterward.
 const KEPT_FREE_BYTES: u64 = 64 << 20;
 
-fn files(dir: &Path) -> impl Iterator<Item = PathBuf> {
-    (0..FILES).map(move |number| dir.join(format!("{number}.reserve")))
+fn reserved_file_paths(dir: &Path) -> impl Iterator<Item = PathBuf> {
+    (0..RESERVED_FILE_COUNT).map(move |number| dir.join(format!("{number}.reserve")))
 }
 
 fn is_allocated(path: &Path) -> bool {
@@ -29,7 +29,7 @@ fn is_allocated(path: &Path) -> bool {
 
 /// Allocates what is missing, if the disk has room. Does nothing on a file system that cannot preallocate.
 pub fn refill(dir: &Path) -> io::Result<()> {
-    for path in files(dir).filter(|path| !is_allocated(path)) {
+    for path in reserved_file_paths(dir).filter(|path| !is_allocated(path)) {
         if !has_room(dir, KEPT_FREE_BYTES + u64::from(FILE_BYTES)) {
             break;
         }
@@ -43,7 +43,7 @@ pub fn refill(dir: &Path) -> io::Result<()> {
 }
 
 /// Renames a reserved file to `path`, so that no other writer can get its space. Returns false if none is left.
-pub(crate) fn take(dir: &Path, path: &Path) -> bool {
+pub(crate) fn claim_reserved_file(dir: &Path, path: &Path) -> bool {
     use_reserved_file(dir, |reserved| fs::rename(reserved, path))
 }
 
@@ -53,7 +53,7 @@ pub fn transfer(dir: &Path, file: &File, offset: u64) -> bool {
     let is_freed = use_reserved_file(dir, |reserved| fs::remove_file(reserved));
     if is_freed {
         // Another writer may get some of the space first. The caller's next write shows whether enough was left.
-        fill_holes(file, offset.saturating_sub(WINDOW_BYTES), wanted);
+        allocate_sparse_blocks(file, offset.saturating_sub(WRITE_REORDER_BYTES), wanted);
     }
     is_freed
 }
@@ -61,11 +61,11 @@ pub fn transfer(dir: &Path, file: &File, offset: u64) -> bool {
 /// Sets the length of a file in `dir`. On a nearly full disk, the file keeps its space even if it gets shorter.
 pub fn set_len(dir: &Path, file: &File, length: u64) -> io::Result<()> {
     let kept = if has_room(dir, FILE_BYTES.into()) { 0 } else { allocated_bytes(file) };
-    file.set_len(length).inspect(|()| fill_holes(file, 0, kept))
+    file.set_len(length).inspect(|()| allocate_sparse_blocks(file, 0, kept))
 }
 
 /// Allocates a file's blocks from `first` to its end, and then from its start, until it has `bytes` or the disk is full.
-fn fill_holes(file: &File, first: u64, bytes: u64) {
+fn allocate_sparse_blocks(file: &File, first: u64, bytes: u64) {
     let steps = |from: u64, to: u64| (from / STEP_BYTES..to.div_ceil(STEP_BYTES)).map(|step| step * STEP_BYTES);
     for offset in steps(first, file.metadata().map_or(0, |found| found.len())).chain(steps(0, bytes)) {
         if allocated_bytes(file) >= bytes || allocate(file, offset, STEP_BYTES).is_err() {
@@ -79,9 +79,9 @@ fn allocated_bytes(file: &File) -> u64 {
 }
 
 fn use_reserved_file(dir: &Path, action: impl Fn(&Path) -> io::Result<()>) -> bool {
-    let is_spent = files(dir).any(|path| is_allocated(&path) && action(&path).is_ok());
+    let is_spent = reserved_file_paths(dir).any(|path| is_allocated(&path) && action(&path).is_ok());
     if is_spent {
-        let left_bytes = files(dir).filter(|path| is_allocated(path)).map(|_| FILE_BYTES).sum::<u32>();
+        let left_bytes = reserved_file_paths(dir).filter(|path| is_allocated(path)).map(|_| FILE_BYTES).sum::<u32>();
         tracing::warn!(dir = %dir.display(), left_bytes, "disk is full; using reserved space. Free space on the disk");
     }
     is_spent
@@ -125,11 +125,11 @@ mod tests {
         let file = File::create(&checkpoint).expect("writable");
         // A copy of a data directory has the files without their space.
         File::create(dir.join("0.reserve")).expect("writable");
-        assert!(!take(dir, &segment) && !transfer(dir, &file, 0));
+        assert!(!claim_reserved_file(dir, &segment) && !transfer(dir, &file, 0));
         for _ in 0..2 {
             refill(dir).expect("a healthy disk");
-            assert!(files(dir).all(|path| path.metadata().is_ok_and(|file| file.len() == 0)));
-            assert!(take(dir, &segment) && is_allocated(&segment));
+            assert!(reserved_file_paths(dir).all(|path| path.metadata().is_ok_and(|file| file.len() == 0)));
+            assert!(claim_reserved_file(dir, &segment) && is_allocated(&segment));
             assert_eq!([(); 4].map(|()| transfer(dir, &file, 0)), [true, true, true, false]);
             assert!(allocated_bytes(&file) >= (3 * FILE_BYTES).into());
         }

@@ -6,19 +6,19 @@ use std::path::{Path, PathBuf};
 use crate::error::{Error, io_error};
 use crate::frame;
 use crate::record::Record;
-use crate::tail::Tail;
+use crate::tail::SegmentTail;
 
 const SUFFIX: &str = ".wal";
 /// The suffix of an empty marker file that is named after the newest segment. Only this reveals that the newest segment
 /// was deleted.
-const NEWEST_SUFFIX: &str = ".newest";
+const NEWEST_MARKER_SUFFIX: &str = ".newest";
 
 pub(crate) fn path(dir: &Path, number: u64) -> PathBuf {
     dir.join(format!("{number:016x}{SUFFIX}"))
 }
 
 /// Returns the sorted numbers of the files with this suffix.
-fn numbers(dir: &Path, suffix: &str) -> Result<Vec<u64>, Error> {
+fn list_file_numbers(dir: &Path, suffix: &str) -> Result<Vec<u64>, Error> {
     let mut numbers = Vec::new();
     for entry in std::fs::read_dir(dir).map_err(io_error("list", dir))? {
         let name = entry.map_err(io_error("list", dir))?.file_name();
@@ -32,8 +32,8 @@ fn numbers(dir: &Path, suffix: &str) -> Result<Vec<u64>, Error> {
 
 /// Returns the sorted numbers of the segments in a directory. Fails if one is missing, including the newest.
 pub(crate) fn list(dir: &Path) -> Result<Vec<u64>, Error> {
-    let newest = numbers(dir, NEWEST_SUFFIX)?.pop().unwrap_or_default();
-    let numbers = numbers(dir, SUFFIX)?;
+    let newest = list_file_numbers(dir, NEWEST_MARKER_SUFFIX)?.pop().unwrap_or_default();
+    let numbers = list_file_numbers(dir, SUFFIX)?;
     if let Some(last) = numbers.last().filter(|last| **last < newest) {
         return Err(Error::MissingSegment { path: path(dir, last + 1) });
     }
@@ -47,17 +47,17 @@ pub(crate) fn list(dir: &Path) -> Result<Vec<u64>, Error> {
 }
 
 /// Writes a segment's header as frame number `batch` over a spare file, and renames the file once that is durable.
-pub(crate) fn begin(dir: &Path, number: u64, batch: u64, head: &[Record], spare: &Path) -> Result<Tail, Error> {
+pub(crate) fn begin(dir: &Path, number: u64, batch: u64, head: &[Record], spare: &Path) -> Result<SegmentTail, Error> {
     let salt = rand::random_range(frame::NO_SALT + 1..=u64::MAX);
     let bytes = fs::metadata(spare).map_err(io_error("stat", spare))?.len();
     let mut buf = Vec::new();
-    frame::begin(&mut buf);
+    frame::begin_frame(&mut buf);
     Record::SegmentHeader { salt, bytes }.encode(&mut buf);
     for record in head {
         record.encode(&mut buf);
     }
     frame::fill_header(&mut buf, batch, frame::NO_SALT);
-    let mut tail = Tail::open(spare.to_owned(), salt, 0, &[])?;
+    let mut tail = SegmentTail::open(spare.to_owned(), salt, 0, &[])?;
     tail.append(&buf)?;
     failpoint!("log-segment-before-rename");
     tail.rename(path(dir, number))?;
@@ -69,8 +69,8 @@ pub(crate) fn begin(dir: &Path, number: u64, batch: u64, head: &[Record], spare:
 /// causes no error.
 pub(crate) fn update_newest_marker(dir: &Path, number: u64) -> Result<(), Error> {
     sync_dir(dir)?;
-    let marker = |number: u64| dir.join(format!("{number:016x}{NEWEST_SUFFIX}"));
-    let updated = match numbers(dir, NEWEST_SUFFIX)?.pop() {
+    let marker = |number: u64| dir.join(format!("{number:016x}{NEWEST_MARKER_SUFFIX}"));
+    let updated = match list_file_numbers(dir, NEWEST_MARKER_SUFFIX)?.pop() {
         Some(before) => fs::rename(marker(before), marker(number)),
         None => File::create(marker(number)).map(drop),
     };

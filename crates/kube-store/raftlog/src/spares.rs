@@ -27,7 +27,7 @@ const MAX_SPARES: usize = 4;
 static ZEROS: [u8; 64 << 10] = [0; 64 << 10];
 
 #[derive(Debug)]
-pub(crate) struct Spares {
+pub(crate) struct SpareFiles {
     dir: PathBuf,
     /// The size of each file.
     file_bytes: u64,
@@ -35,28 +35,28 @@ pub(crate) struct Spares {
     filling: Option<JoinHandle<Result<PathBuf, Error>>>,
 }
 
-impl Spares {
+impl SpareFiles {
     /// Finds the existing spare files, and removes those that have the wrong size or are incomplete.
-    pub fn open(dir: &Path, segment_bytes: u64) -> Result<Spares, Error> {
+    pub fn open(dir: &Path, segment_bytes: u64) -> Result<SpareFiles, Error> {
         let file_bytes = segment_bytes.next_multiple_of(BLOCK);
         let mut files = Vec::new();
         for entry in fs::read_dir(dir).map_err(io_error("list", dir))? {
             let path = entry.map_err(io_error("list", dir))?.path();
             let spare = path.extension().is_some_and(|suffix| suffix == SUFFIX);
-            if spare && fits(&path, file_bytes)? {
+            if spare && has_segment_size(&path, file_bytes)? {
                 files.push(path);
             } else if spare || path.extension().is_some_and(|suffix| suffix == TEMPORARY_SUFFIX) {
                 fs::remove_file(&path).map_err(io_error("remove", &path))?;
             }
         }
-        Ok(Spares { dir: dir.to_owned(), file_bytes, files, filling: None })
+        Ok(SpareFiles { dir: dir.to_owned(), file_bytes, files, filling: None })
     }
 
     /// Starts writing a spare file, if there is none.
-    pub fn prepare(&mut self, number: u64) {
+    pub fn prepare_in_background(&mut self, number: u64) {
         if self.files.is_empty() && self.filling.is_none() {
             let (dir, bytes) = (self.dir.clone(), self.file_bytes);
-            let fill = move || fill(&dir, number, bytes);
+            let fill = move || create_zeroed_spare(&dir, number, bytes);
             // If no thread can be started, the file is written when it is needed.
             self.filling = thread::Builder::new().name("log-room".to_owned()).spawn(fill).ok();
         }
@@ -69,19 +69,20 @@ impl Spares {
         }
         match self.filling.take() {
             // Try again after a failure, because the disk may have room now.
-            Some(filling) => filling.join().unwrap_or(Err(Error::Failed)).or_else(|_| self.fill(number)),
-            None => self.fill(number),
+            Some(filling) => filling.join().unwrap_or(Err(Error::Failed)).or_else(|_| self.create_spare(number)),
+            None => self.create_spare(number),
         }
     }
 
-    fn fill(&self, number: u64) -> Result<PathBuf, Error> {
-        fill(&self.dir, number, self.file_bytes)
+    fn create_spare(&self, number: u64) -> Result<PathBuf, Error> {
+        create_zeroed_spare(&self.dir, number, self.file_bytes)
     }
 
     /// Recycles or deletes an obsolete segment.
     pub fn recycle(&mut self, segment: &Path) -> Result<(), Error> {
         let spare = segment.with_extension(SUFFIX);
-        if self.files.len() >= MAX_SPARES || self.files.contains(&spare) || !fits(segment, self.file_bytes)? {
+        if self.files.len() >= MAX_SPARES || self.files.contains(&spare) || !has_segment_size(segment, self.file_bytes)?
+        {
             return fs::remove_file(segment).map_err(io_error("remove", segment));
         }
         fs::rename(segment, &spare).map_err(io_error("rename", segment))?;
@@ -90,7 +91,7 @@ impl Spares {
     }
 }
 
-impl Drop for Spares {
+impl Drop for SpareFiles {
     /// Waits for the background thread, so that nothing writes to the directory afterward.
     fn drop(&mut self) {
         if let Some(filling) = self.filling.take() {
@@ -100,18 +101,22 @@ impl Drop for Spares {
 }
 
 /// Returns whether a file can be reused. An oversized batch may have made it larger than a segment.
-fn fits(path: &Path, file_bytes: u64) -> Result<bool, Error> {
+fn has_segment_size(path: &Path, file_bytes: u64) -> Result<bool, Error> {
     let length = fs::metadata(path).map_err(io_error("stat", path))?.len();
     Ok((file_bytes..=2 * file_bytes).contains(&length))
 }
 
 /// Writes a file of zeros, and renames it to a spare once it is durable.
-fn fill(dir: &Path, number: u64, bytes: u64) -> Result<PathBuf, Error> {
+fn create_zeroed_spare(dir: &Path, number: u64, bytes: u64) -> Result<PathBuf, Error> {
     let path = dir.join(format!("{number:016x}.{ZEROS_SUFFIX}"));
     let temporary = path.with_extension(TEMPORARY_SUFFIX);
     let created = File::create(&temporary).map_err(io_error("create", &temporary));
     let allocated = match created.and_then(|file| allocate(&file, &temporary, bytes)) {
-        Err(Error::Io { source, .. }) if reserve::is_disk_full(&source) && reserve::take(dir, &temporary) => Ok(()),
+        Err(Error::Io { source, .. })
+            if reserve::is_disk_full(&source) && reserve::claim_reserved_file(dir, &temporary) =>
+        {
+            Ok(())
+        }
         allocated => allocated,
     };
     let filled = allocated
@@ -159,11 +164,11 @@ mod tests {
     #[test]
     fn every_spare_is_a_file_of_its_own() {
         let dir = tempfile::tempdir().expect("a temporary directory");
-        let mut spares = Spares::open(dir.path(), 4096).expect("an empty directory");
-        spares.prepare(3);
+        let mut spares = SpareFiles::open(dir.path(), 4096).expect("an empty directory");
+        spares.prepare_in_background(3);
         // The segment used another spare while its zeros were being written, and is now obsolete.
         let segment = dir.path().join("0000000000000003.wal");
-        fs::rename(spares.fill(9).expect("a healthy disk"), &segment).expect("renamable");
+        fs::rename(spares.create_spare(9).expect("a healthy disk"), &segment).expect("renamable");
         spares.recycle(&segment).expect("a healthy disk");
         for number in 4..7 {
             let taken = spares.take(number).expect("a healthy disk");

@@ -20,7 +20,7 @@ use crate::sector;
 /// The alignment for `O_DIRECT`, which is enough for any common disk.
 pub(crate) const BLOCK: u64 = 4096;
 const BLOCK_LEN: usize = 4096;
-const BLOCK_PAYLOAD: usize = sector::capacity(BLOCK_LEN);
+const BLOCK_PAYLOAD_BYTES: usize = sector::capacity(BLOCK_LEN);
 
 /// Returns how large a buffer may stay after writing a frame of this size, so that it shrinks once a burst is over.
 pub(crate) fn kept_buffer_bytes(frame_bytes: usize) -> usize {
@@ -28,7 +28,7 @@ pub(crate) fn kept_buffer_bytes(frame_bytes: usize) -> usize {
 }
 
 #[derive(Debug)]
-pub(crate) struct Tail {
+pub(crate) struct SegmentTail {
     path: PathBuf,
     file: File,
     direct: bool,
@@ -37,25 +37,25 @@ pub(crate) struct Tail {
     length: usize,
     /// The used part of the block in which the next frame starts.
     partial_block: Vec<u8>,
-    blocks: Blocks,
+    blocks: AlignedBuffer,
 }
 
-impl Tail {
+impl SegmentTail {
     /// Opens a segment whose frames take `length` bytes. `partial_block` is the used part of their last block.
-    pub fn open(path: PathBuf, salt: u64, length: usize, partial_block: &[u8]) -> Result<Tail, Error> {
+    pub fn open(path: PathBuf, salt: u64, length: usize, partial_block: &[u8]) -> Result<SegmentTail, Error> {
         let (file, direct) = match open_with(&path, OFlag::O_DIRECT) {
             Err(error) if error.kind() == io::ErrorKind::InvalidInput => (open_with(&path, OFlag::empty()), false),
             opened => (opened, true),
         };
         let file = file.map_err(io_error("open", &path))?;
-        Ok(Tail {
+        Ok(SegmentTail {
             path,
             file,
             direct,
             salt,
             length,
             partial_block: partial_block.to_owned(),
-            blocks: Blocks::default(),
+            blocks: AlignedBuffer::default(),
         })
     }
 
@@ -93,7 +93,7 @@ impl Tail {
     }
 
     fn write(&mut self, frame: &[u8]) -> io::Result<()> {
-        let at = sector::position(block_start(self.length));
+        let at = sector::file_offset(block_start(self.length));
         let blocks = self.blocks.fill(&self.partial_block, frame);
         match self.file.write_all_at(blocks, at) {
             // Some file systems reject `O_DIRECT` only on a write, or require larger blocks.
@@ -115,7 +115,7 @@ impl Tail {
 
 /// Returns the payload offset of the block that holds the byte at `length`.
 pub(crate) fn block_start(length: usize) -> usize {
-    length - length % BLOCK_PAYLOAD
+    length - length % BLOCK_PAYLOAD_BYTES
 }
 
 fn open_with(path: &Path, flags: OFlag) -> io::Result<File> {
@@ -124,15 +124,15 @@ fn open_with(path: &Path, flags: OFlag) -> io::Result<File> {
 
 /// A block-aligned buffer of whole blocks.
 #[derive(Debug, Default)]
-struct Blocks {
+struct AlignedBuffer {
     bytes: Vec<u8>,
     /// The offset of the first aligned byte.
     first: usize,
 }
 
-impl Blocks {
+impl AlignedBuffer {
     fn fill(&mut self, partial_block: &[u8], frame: &[u8]) -> &[u8] {
-        let length = (partial_block.len() + frame.len()).div_ceil(BLOCK_PAYLOAD) * BLOCK_LEN;
+        let length = (partial_block.len() + frame.len()).div_ceil(BLOCK_PAYLOAD_BYTES) * BLOCK_LEN;
         if self.bytes.len() < self.first + length {
             // Allocate a new buffer, because growing this one would copy content that is no longer needed.
             self.bytes = vec![0; length + BLOCK_LEN];
@@ -145,7 +145,7 @@ impl Blocks {
 
     fn shrink(&mut self, frame_bytes: usize) {
         if self.bytes.len() > kept_buffer_bytes(frame_bytes) {
-            *self = Blocks::default();
+            *self = AlignedBuffer::default();
         }
     }
 }
@@ -156,7 +156,7 @@ mod tests {
 
     #[test]
     fn a_large_buffer_is_kept_until_a_small_frame_follows() {
-        let mut blocks = Blocks::default();
+        let mut blocks = AlignedBuffer::default();
         let kept = [500_000, 100_000, 1_000, 1_000].map(|bytes| {
             blocks.fill(&[], &vec![1; bytes]);
             blocks.shrink(bytes);

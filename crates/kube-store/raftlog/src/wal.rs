@@ -8,12 +8,12 @@ use bytes::Bytes;
 
 use crate::error::{Error, io_error};
 use crate::frame;
-use crate::reader::{self, End, Reader};
+use crate::reader::{self, Reader, SegmentEnd};
 use crate::record::{Entry, EntryId, HardState, Record};
 use crate::sector;
 use crate::segment::{self, sync_dir};
-use crate::spares::{self, Spares};
-use crate::tail::{Tail, kept_buffer_bytes};
+use crate::spares::{self, SpareFiles};
+use crate::tail::{SegmentTail, kept_buffer_bytes};
 
 #[derive(Debug, Clone, Copy)]
 pub struct Options {
@@ -49,8 +49,8 @@ pub struct Wal {
     dir: PathBuf,
     options: Options,
     segments: VecDeque<Segment>,
-    tail: Tail,
-    spares: Spares,
+    tail: SegmentTail,
+    spares: SpareFiles,
     next_batch: u64,
     appended_bytes: u64,
     last_index: u64,
@@ -82,9 +82,9 @@ impl Wal {
             Record::Checkpointed(checkpointed),
             Record::Position(checkpointed.index),
         ];
-        let mut spares = Spares::open(dir, options.segment_bytes)?;
+        let mut spares = SpareFiles::open(dir, options.segment_bytes)?;
         let tail = segment::begin(dir, 0, 0, &head, &spares.take(0)?)?;
-        spares.prepare(1);
+        spares.prepare_in_background(1);
         let first = Segment { number: 0, after_index: checkpointed.index };
         Ok(Wal {
             dir: dir.to_owned(),
@@ -113,12 +113,12 @@ impl Wal {
         options: Options,
         apply: &mut dyn FnMut(&Entry, &Bytes) -> bool,
     ) -> Result<(Wal, Recovered), Error> {
-        let mut spares = Spares::open(dir, options.segment_bytes)?;
+        let mut spares = SpareFiles::open(dir, options.segment_bytes)?;
         let mut replay = Replay { checkpoint, oldest: true, ..Replay::default() };
         let numbers = segment::list(dir)?;
         let mut segments = VecDeque::new();
         for pair in numbers.windows(2) {
-            replay.read_closed(segment::path(dir, pair[0]), &segment::path(dir, pair[1]))?;
+            replay.read_closed_segment(segment::path(dir, pair[0]), &segment::path(dir, pair[1]))?;
             segments.push_back(Segment { number: pair[0], after_index: replay.after_index });
             let Recovered { entries, hard_state, metadata, .. } = &mut replay.recovered;
             let applied =
@@ -127,17 +127,17 @@ impl Wal {
         }
         let last = *numbers.last().expect("the caller checked that a log exists");
         let path = segment::path(dir, last);
-        let reader = replay.read_newest(&path)?;
+        let reader = replay.read_newest_segment(&path)?;
         segments.push_back(Segment { number: last, after_index: replay.after_index });
         let cut = segments[0].after_index.max(replay.recovered.checkpointed.index);
         if cut > checkpoint {
             return Err(Error::Gap { cut, checkpoint });
         }
-        let tail = Tail::open(path, reader.salt(), reader.offset(), reader.last_block())?;
+        let tail = SegmentTail::open(path, reader.salt(), reader.offset(), reader.last_block())?;
         spares::allocate(tail.file(), tail.path(), options.segment_bytes)?;
         // A crash may have happened between creating the segment and updating the marker.
         segment::update_newest_marker(dir, last)?;
-        spares.prepare(last + 1);
+        spares.prepare_in_background(last + 1);
         let wal = Wal {
             dir: dir.to_owned(),
             options,
@@ -161,7 +161,7 @@ impl Wal {
         if self.failed {
             return Err(Error::Failed);
         }
-        frame::begin(&mut self.buf);
+        frame::begin_frame(&mut self.buf);
         for record in records {
             record.encode(&mut self.buf);
         }
@@ -225,7 +225,7 @@ impl Wal {
         ];
         let spare = self.spares.take(number)?;
         self.tail = segment::begin(&self.dir, number, self.next_batch, &head, &spare)?;
-        self.spares.prepare(number + 1);
+        self.spares.prepare_in_background(number + 1);
         self.next_batch += 1;
         self.segments.push_back(Segment { number, after_index: self.last_index });
         Ok(())
@@ -240,20 +240,20 @@ impl Wal {
         assert!(checkpointed.index >= self.checkpointed.index, "checkpoints only go forward");
         self.checkpointed = checkpointed;
         self.last_index = checkpointed.index;
-        let partial_block = self.begin_segment().and_then(|()| self.remove_closed());
+        let partial_block = self.begin_segment().and_then(|()| self.remove_closed_segments());
         self.failed = partial_block.is_err();
         partial_block
     }
 
-    fn remove_closed(&mut self) -> Result<(), Error> {
+    fn remove_closed_segments(&mut self) -> Result<(), Error> {
         failpoint!("log-jump-before-remove");
         while self.segments.len() > 1 {
-            self.remove_oldest()?;
+            self.remove_oldest_segment()?;
         }
         sync_dir(&self.dir)
     }
 
-    fn remove_oldest(&mut self) -> Result<(), Error> {
+    fn remove_oldest_segment(&mut self) -> Result<(), Error> {
         self.spares.recycle(&segment::path(&self.dir, self.segments[0].number))?;
         self.segments.pop_front();
         Ok(())
@@ -268,7 +268,7 @@ impl Wal {
         failpoint!("log-cut-before-remove");
         let mut removed = 0;
         while self.segments.get(1).is_some_and(|next| next.after_index <= checkpointed.index) {
-            self.remove_oldest()?;
+            self.remove_oldest_segment()?;
             removed += 1;
         }
         if removed > 0 {
@@ -282,7 +282,7 @@ impl Wal {
     }
 }
 
-const MISMATCH: &str = "checksum mismatch";
+const CHECKSUM_MISMATCH: &str = "checksum mismatch";
 
 /// Accumulates the records of the segments, oldest first.
 #[derive(Default)]
@@ -299,46 +299,50 @@ struct Replay {
 
 impl Replay {
     /// Reads a closed segment, and checks that the segment `next_path` continues it.
-    fn read_closed(&mut self, path: PathBuf, next_path: &Path) -> Result<(), Error> {
+    fn read_closed_segment(&mut self, path: PathBuf, next_path: &Path) -> Result<(), Error> {
         let (reader, _) = self.read(path)?;
         // A segment is closed only after a complete batch, so a missing one is corruption.
-        if self.next_batch == reader::first_batch(next_path)? { Ok(()) } else { Err(reader.damaged(MISMATCH)) }
+        if self.next_batch == reader::first_batch_number(next_path)? {
+            Ok(())
+        } else {
+            Err(reader.corruption_error(CHECKSUM_MISMATCH))
+        }
     }
 
     /// Reads the newest segment, which may end in a torn write.
-    fn read_newest(&mut self, path: &Path) -> Result<Reader, Error> {
+    fn read_newest_segment(&mut self, path: &Path) -> Result<Reader, Error> {
         let (reader, end) = self.read(path.to_owned())?;
-        if reader.next_is_corrupt(self.next_batch) || reader.frame_follows(self.next_batch) {
-            return Err(reader.damaged(MISMATCH));
+        if reader.next_is_corrupt(self.next_batch) || reader.has_later_frame(self.next_batch) {
+            return Err(reader.corruption_error(CHECKSUM_MISMATCH));
         }
-        if end == End::Torn {
-            let (path, offset) = (path.display(), sector::position(reader.offset()));
+        if end == SegmentEnd::Torn {
+            let (path, offset) = (path.display(), sector::file_offset(reader.offset()));
             tracing::warn!(%path, offset, "truncating an incomplete write at the end of the WAL");
         }
         Ok(reader)
     }
 
-    fn read(&mut self, path: PathBuf) -> Result<(Reader, End), Error> {
+    fn read(&mut self, path: PathBuf) -> Result<(Reader, SegmentEnd), Error> {
         if self.oldest {
-            self.next_batch = reader::first_batch(&path)?;
+            self.next_batch = reader::first_batch_number(&path)?;
         }
         let mut reader = Reader::open(path)?;
         let mut next = self.next_batch;
-        let end = reader.read(&mut next, |record| self.record(record))?;
+        let end = reader.read(&mut next, |record| self.apply_record(record))?;
         self.next_batch = next;
         // A segment gets its final name only once its header is durable, so a missing header is corruption.
         if reader.offset() == 0 {
-            return Err(reader.damaged(MISMATCH));
+            return Err(reader.corruption_error(CHECKSUM_MISMATCH));
         }
         if reader.is_truncated() {
-            return Err(reader.damaged("the file is truncated"));
+            return Err(reader.corruption_error("the file is truncated"));
         }
         Ok((reader, end))
     }
 
-    fn record(&mut self, record: Record) -> Result<(), &'static str> {
+    fn apply_record(&mut self, record: Record) -> Result<(), &'static str> {
         match record {
-            Record::Metadata(metadata) => self.recovered.metadata = detach(&metadata),
+            Record::Metadata(metadata) => self.recovered.metadata = copy_from_frame(&metadata),
             Record::HardState(state) => self.recovered.hard_state = state,
             Record::Checkpointed(checkpointed) => self.recovered.checkpointed = checkpointed,
             Record::SegmentHeader { .. } => unreachable!("the reader keeps it"),
@@ -354,13 +358,13 @@ impl Replay {
                 self.last_index = index;
                 self.after_index = index;
             }
-            Record::Entry(entry) => return self.entry(entry),
+            Record::Entry(entry) => return self.append_entry(entry),
         }
         Ok(())
     }
 
     /// An entry replaces an earlier one with the same index and all after it, as when a new leader overwrites the log.
-    fn entry(&mut self, entry: Entry) -> Result<(), &'static str> {
+    fn append_entry(&mut self, entry: Entry) -> Result<(), &'static str> {
         if entry.index > self.last_index + 1 {
             return Err("entries are missing");
         }
@@ -370,13 +374,17 @@ impl Replay {
             entries.pop();
         }
         if entry.index > self.checkpoint {
-            entries.push(Entry { context: detach(&entry.context), data: detach(&entry.data), ..entry });
+            entries.push(Entry {
+                context: copy_from_frame(&entry.context),
+                data: copy_from_frame(&entry.data),
+                ..entry
+            });
         }
         Ok(())
     }
 }
 
 /// Copies a slice of a frame, so that it does not keep the whole frame in memory.
-fn detach(bytes: &Bytes) -> Bytes {
+fn copy_from_frame(bytes: &Bytes) -> Bytes {
     Bytes::copy_from_slice(bytes)
 }

@@ -15,10 +15,10 @@ use std::ops::Range;
 
 pub use self::error::Error;
 pub use self::page::Visitor;
-use self::page::{Pointer, Widths, array, checksum, number};
+use self::page::{Pointer, Widths, checksum, read_array, read_u32};
 
 const MAGIC: &[u8] = b"redb\x1a\n\xa9\r\n";
-const FORMAT: u8 = 3;
+const FORMAT_VERSION: u8 = 3;
 const PAGE_BYTES: usize = 4096;
 const HEADER_BYTES: usize = 64;
 const SLOT_BYTES: usize = 128;
@@ -29,7 +29,7 @@ const TWO_PHASE_COMMIT: u8 = 4;
 /// The type of a table that is not a multimap.
 const NORMAL_TABLE: u8 = 3;
 /// The most adjacent pages that are read at once. It is small enough that they stay in the CPU's cache.
-const MAX_RUN: usize = 32;
+const MAX_PAGES_PER_READ: usize = 32;
 
 /// Fills a buffer from an offset of the file.
 pub type ReadAt<'a> = dyn Fn(u64, &mut [u8]) -> io::Result<()> + Sync + 'a;
@@ -41,7 +41,7 @@ pub fn open<'a>(read: &'a ReadAt<'a>) -> Result<BTreeMap<String, Table<'a>>, Err
     read(0, &mut header)?;
     let flags = header[MAGIC.len()];
     let slot = &header[HEADER_BYTES + usize::from(flags & SECOND_SLOT_IS_PRIMARY) * SLOT_BYTES..][..SLOT_BYTES];
-    if !header.starts_with(MAGIC) || number(&header, 12)? != PAGE_BYTES || slot[0] != FORMAT {
+    if !header.starts_with(MAGIC) || read_u32(&header, 12)? != PAGE_BYTES || slot[0] != FORMAT_VERSION {
         return Err(Error::Unsupported);
     }
     // Without a two-phase commit, redb's recovery may choose the other slot.
@@ -52,10 +52,10 @@ pub fn open<'a>(read: &'a ReadAt<'a>) -> Result<BTreeMap<String, Table<'a>>, Err
     if checksum(covered) != expected {
         return Err(Error::Corrupt);
     }
-    let file = File { read, region_header: number(&header, 16)? as u64, region_data: number(&header, 20)? as u64 };
-    let (user, system) = (Pointer::root(slot, 1, 8)?, Pointer::root(slot, 2, 40)?);
+    let file = File { read, region_header: read_u32(&header, 16)? as u64, region_data: read_u32(&header, 20)? as u64 };
+    let (user, system) = (Pointer::parse_root(slot, 1, 8)?, Pointer::parse_root(slot, 2, 40)?);
     for table in file.tables(system)?.values() {
-        table.visit(0..table.leaf_count(), &mut |_, _| {})?;
+        table.visit_leaves(0..table.leaf_count(), &mut |_, _| {})?;
     }
     file.tables(user)
 }
@@ -76,35 +76,39 @@ impl<'a> File<'a> {
     }
 
     fn tables(self, root: Option<Pointer>) -> Result<BTreeMap<String, Table<'a>>, Error> {
-        let (list, mut definitions) = (self.tree(root, Widths::default(), 0)?, Vec::new());
-        list.visit(0..list.leaf_count(), &mut |name, definition| {
+        let (list, mut definitions) = (self.find_leaves(root, Widths::default(), 0)?, Vec::new());
+        list.visit_leaves(0..list.leaf_count(), &mut |name, definition| {
             definitions.push((String::from_utf8_lossy(name).into_owned(), definition.to_vec()));
         })?;
-        definitions.into_iter().map(|(name, definition)| Ok((name, self.table(&definition)?))).collect()
+        definitions.into_iter().map(|(name, definition)| Ok((name, self.parse_table(&definition)?))).collect()
     }
 
     /// Parses a table definition: its type and length, and then the root, key width and value width, each after a flag.
-    fn table(self, definition: &[u8]) -> Result<Table<'a>, Error> {
+    fn parse_table(self, definition: &[u8]) -> Result<Table<'a>, Error> {
         if definition.first() != Some(&NORMAL_TABLE) {
             return Err(Error::Unsupported);
         }
-        let width = |at: usize| number(definition, at + 1).map(|width| (definition[at] != 0).then_some(width));
+        let width = |at: usize| read_u32(definition, at + 1).map(|width| (definition[at] != 0).then_some(width));
         let widths = Widths { key: width(42)?, value: width(47)? };
-        self.tree(Pointer::root(definition, 9, 10)?, widths, u64::from_le_bytes(array(definition, 1)?))
+        self.find_leaves(
+            Pointer::parse_root(definition, 9, 10)?,
+            widths,
+            u64::from_le_bytes(read_array(definition, 1)?),
+        )
     }
 
     /// Finds the leaves of a B-tree by descending one level at a time. All leaves are on the same level.
-    fn tree(self, root: Option<Pointer>, widths: Widths, entries: u64) -> Result<Table<'a>, Error> {
+    fn find_leaves(self, root: Option<Pointer>, widths: Widths, entries: u64) -> Result<Table<'a>, Error> {
         let (mut level, mut buffer) = (Vec::from_iter(root), Vec::new());
         loop {
             let mut children = Vec::new();
             for pointer in &level {
-                buffer.resize(pointer.pages() * PAGE_BYTES, 0);
+                buffer.resize(pointer.page_count() * PAGE_BYTES, 0);
                 (self.read)(self.offset(pointer), &mut buffer)?;
                 if children.is_empty() && buffer[0] == page::LEAF {
                     break;
                 }
-                page::branch(&buffer, pointer, widths, &mut children)?;
+                page::read_branch(&buffer, pointer, widths, &mut children)?;
             }
             if children.is_empty() {
                 return Ok(Table { file: self, leaves: level, widths, entries });
@@ -128,23 +132,24 @@ impl Table<'_> {
     }
 
     /// Returns the number of entries that the table's definition states.
-    pub fn entries(&self) -> u64 {
+    pub fn entry_count(&self) -> u64 {
         self.entries
     }
 
     /// Verifies some leaves and passes their entries to `visitor`, in order. Panics if there are no such leaves.
-    pub fn visit(&self, leaves: Range<usize>, visitor: &mut Visitor<'_>) -> Result<(), Error> {
+    pub fn visit_leaves(&self, leaves: Range<usize>, visitor: &mut Visitor<'_>) -> Result<(), Error> {
         let mut buffer = Vec::new();
-        let adjacent = |a: &Pointer, b: &Pointer| a.region() == b.region() && a.index() + a.pages() as u64 == b.index();
-        for run in self.leaves[leaves].chunk_by(adjacent).flat_map(|run| run.chunks(MAX_RUN)) {
-            let bytes = run.iter().map(Pointer::pages).sum::<usize>() * PAGE_BYTES;
+        let adjacent =
+            |a: &Pointer, b: &Pointer| a.region() == b.region() && a.index() + a.page_count() as u64 == b.index();
+        for run in self.leaves[leaves].chunk_by(adjacent).flat_map(|run| run.chunks(MAX_PAGES_PER_READ)) {
+            let bytes = run.iter().map(Pointer::page_count).sum::<usize>() * PAGE_BYTES;
             buffer.resize(buffer.len().max(bytes), 0);
             (self.file.read)(self.file.offset(&run[0]), &mut buffer[..bytes])?;
             let mut rest = &buffer[..];
             for pointer in run {
                 let leaf;
-                (leaf, rest) = rest.split_at(pointer.pages() * PAGE_BYTES);
-                page::leaf(leaf, pointer, self.widths, visitor)?;
+                (leaf, rest) = rest.split_at(pointer.page_count() * PAGE_BYTES);
+                page::visit_leaf(leaf, pointer, self.widths, visitor)?;
             }
         }
         Ok(())

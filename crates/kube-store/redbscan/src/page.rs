@@ -23,14 +23,14 @@ pub(crate) struct Pointer {
 }
 
 impl Pointer {
-    fn at(bytes: &[u8], page: usize, checksum: usize) -> Result<Self, Error> {
-        Ok(Self { page: u64::from_le_bytes(array(bytes, page)?), checksum: array(bytes, checksum)? })
+    fn parse_at(bytes: &[u8], page: usize, checksum: usize) -> Result<Self, Error> {
+        Ok(Self { page: u64::from_le_bytes(read_array(bytes, page)?), checksum: read_array(bytes, checksum)? })
     }
 
     /// Reads the root of a tree. The byte at `flag` is zero if the tree is empty.
-    pub fn root(bytes: &[u8], flag: usize, at: usize) -> Result<Option<Self>, Error> {
-        let [flag] = array(bytes, flag)?;
-        (flag != 0).then(|| Self::at(bytes, at, at + 8)).transpose()
+    pub fn parse_root(bytes: &[u8], flag: usize, at: usize) -> Result<Option<Self>, Error> {
+        let [flag] = read_array(bytes, flag)?;
+        (flag != 0).then(|| Self::parse_at(bytes, at, at + 8)).transpose()
     }
 
     pub(crate) fn region(&self) -> u64 {
@@ -43,7 +43,7 @@ impl Pointer {
     }
 
     /// Returns the size, in pages of the smallest size.
-    pub fn pages(&self) -> usize {
+    pub fn page_count(&self) -> usize {
         1 << (self.page >> 59)
     }
 
@@ -56,42 +56,42 @@ pub fn checksum(bytes: &[u8]) -> [u8; 16] {
     twox_hash::XxHash3_128::oneshot(bytes).to_le_bytes()
 }
 
-pub(crate) fn array<const N: usize>(bytes: &[u8], at: usize) -> Result<[u8; N], Error> {
+pub(crate) fn read_array<const N: usize>(bytes: &[u8], at: usize) -> Result<[u8; N], Error> {
     bytes.get(at..).and_then(|rest| rest.first_chunk()).copied().ok_or(Error::Corrupt)
 }
 
-pub fn number(bytes: &[u8], at: usize) -> Result<usize, Error> {
-    Ok(u32::from_le_bytes(array(bytes, at)?) as usize)
+pub fn read_u32(bytes: &[u8], at: usize) -> Result<usize, Error> {
+    Ok(u32::from_le_bytes(read_array(bytes, at)?) as usize)
 }
 
-fn keys(page: &[u8], kind: u8) -> Result<usize, Error> {
-    let [found, _, low, high] = array(page, 0)?;
+fn key_count(page: &[u8], kind: u8) -> Result<usize, Error> {
+    let [found, _, low, high] = read_array(page, 0)?;
     let keys = usize::from(u16::from_le_bytes([low, high]));
     if found == kind && keys > 0 { Ok(keys) } else { Err(Error::Corrupt) }
 }
 
 /// Verifies a branch: eight bytes, the children's checksums, their page numbers, the keys' ends and the keys.
-pub fn branch(page: &[u8], pointer: &Pointer, widths: Widths, children: &mut Vec<Pointer>) -> Result<(), Error> {
-    let keys = keys(page, BRANCH)?;
+pub fn read_branch(page: &[u8], pointer: &Pointer, widths: Widths, children: &mut Vec<Pointer>) -> Result<(), Error> {
+    let keys = key_count(page, BRANCH)?;
     let (numbers, rest) = (8 + 16 * (keys + 1), 8 + 24 * (keys + 1));
     let used = match widths.key {
         Some(width) => rest + width * keys,
-        None => number(page, rest + 4 * (keys - 1))?,
+        None => read_u32(page, rest + 4 * (keys - 1))?,
     };
     pointer.verify(page, used)?;
     for n in 0..=keys {
-        children.push(Pointer::at(page, numbers + 8 * n, 8 + 16 * n)?);
+        children.push(Pointer::parse_at(page, numbers + 8 * n, 8 + 16 * n)?);
     }
     Ok(())
 }
 
 /// Verifies and visits a leaf: four bytes, the keys' ends, the values' ends, the keys and the values.
-pub fn leaf(page: &[u8], pointer: &Pointer, widths: Widths, visitor: &mut Visitor<'_>) -> Result<(), Error> {
-    let count = keys(page, LEAF)?;
+pub fn visit_leaf(page: &[u8], pointer: &Pointer, widths: Widths, visitor: &mut Visitor<'_>) -> Result<(), Error> {
+    let count = key_count(page, LEAF)?;
     let list_bytes = |width: Option<usize>| if width.is_some() { 0 } else { 4 * count };
     let end = |width: Option<usize>, list: usize, start: usize, n: usize| match width {
         Some(width) => Ok(start + width * (n + 1)),
-        None => number(page, list + 4 * n),
+        None => read_u32(page, list + 4 * n),
     };
     let value_list = 4 + list_bytes(widths.key);
     let first_key = value_list + list_bytes(widths.value);

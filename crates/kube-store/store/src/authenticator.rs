@@ -7,12 +7,12 @@ use std::time::Instant;
 use tokio::sync::Semaphore;
 use tonic::Status;
 
-use crate::auth::{self, Effect, Error};
+use crate::auth::{self, AuthEffect, Error};
 use crate::error::RequestError;
 use crate::token::{Config, Tokens};
 
 /// The limit of concurrent bcrypt operations. Each takes tens of milliseconds of CPU time.
-const MAX_HASHES: usize = 4;
+const MAX_CONCURRENT_HASHES: usize = 4;
 /// bcrypt would truncate a longer password.
 const MAX_PASSWORD_BYTES: usize = 72;
 
@@ -27,7 +27,7 @@ pub struct Authenticator {
 
 impl Authenticator {
     pub fn new(tokens: Config, bcrypt_cost: u32) -> Authenticator {
-        let hash_permits = Arc::new(Semaphore::new(MAX_HASHES));
+        let hash_permits = Arc::new(Semaphore::new(MAX_CONCURRENT_HASHES));
         Authenticator { enabled: AtomicBool::new(false), tokens: tokens.into(), bcrypt_cost, hash_permits }
     }
 
@@ -49,20 +49,20 @@ impl Authenticator {
     }
 
     /// Applies the effect of an auth change. Called in log order, while the state's write lock is held.
-    pub fn apply_effect(&self, effect: &Effect) {
+    pub fn apply_effect(&self, effect: &AuthEffect) {
         match (effect, &self.tokens) {
-            (Effect::Enabled, _) => self.set_enabled(true),
-            (Effect::Disabled, Tokens::Jwt(_)) => self.set_enabled(false),
-            (Effect::Disabled, Tokens::Simple(tokens)) => {
+            (AuthEffect::Enabled, _) => self.set_enabled(true),
+            (AuthEffect::Disabled, Tokens::Jwt(_)) => self.set_enabled(false),
+            (AuthEffect::Disabled, Tokens::Simple(tokens)) => {
                 self.set_enabled(false);
                 tokens.revoke_all();
             }
-            (Effect::Revoked(user), Tokens::Simple(tokens)) => tokens.revoke_user(user),
-            (Effect::Assigned { token, user }, Tokens::Simple(tokens)) => {
+            (AuthEffect::Revoked(user), Tokens::Simple(tokens)) => tokens.revoke_user(user),
+            (AuthEffect::Assigned { token, user }, Tokens::Simple(tokens)) => {
                 tokens.assign(token.clone(), user.clone(), Instant::now());
             }
             // A JWT carries its auth revision, which invalidates it.
-            (Effect::None, _) | (Effect::Revoked(_) | Effect::Assigned { .. }, Tokens::Jwt(_)) => {}
+            (AuthEffect::None, _) | (AuthEffect::Revoked(_) | AuthEffect::Assigned { .. }, Tokens::Jwt(_)) => {}
         }
     }
 

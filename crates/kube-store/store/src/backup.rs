@@ -14,7 +14,7 @@
 use anyhow::{Context, Result, bail, ensure};
 use bolt::{Bucket, Database, Entries};
 use bytes::{Buf, Bytes};
-use mvcc::{KeyValue, Record, Revision};
+use mvcc::{KeyValue, Revision, StoredVersion};
 use prost::Message;
 use sha2::{Digest, Sha256};
 
@@ -38,14 +38,14 @@ pub struct Writer {
 
 impl Writer {
     /// `head`, from [`State::checkpoint_header`], and `records` must be of the same revision.
-    pub fn new(head: &kvraft::Head, records: Vec<(Revision, Record)>) -> Writer {
-        let mut buckets = vec![Bucket { name: "key", entries: Box::new(Records(records)) }];
-        buckets.extend(small_buckets(head).map(|(name, mut entries)| {
+    pub fn new(head: &kvraft::Head, records: Vec<(Revision, StoredVersion)>) -> Writer {
+        let mut buckets = vec![Bucket { name: "key", entries: Box::new(KeyBucketEntries(records)) }];
+        buckets.extend(metadata_buckets(head).map(|(name, mut entries)| {
             entries.sort();
             Bucket { name, entries: Box::new(entries) }
         }));
         let pages = bolt::Writer::new(buckets);
-        let remaining = pages.bytes() + HASH_BYTES as u64;
+        let remaining = pages.file_size() + HASH_BYTES as u64;
         Writer { pages, hasher: Some(Sha256::new()), remaining }
     }
 
@@ -71,9 +71,9 @@ impl Iterator for Writer {
     }
 }
 
-struct Records(Vec<(Revision, Record)>);
+struct KeyBucketEntries(Vec<(Revision, StoredVersion)>);
 
-impl Entries for Records {
+impl Entries for KeyBucketEntries {
     fn count(&self) -> usize {
         self.0.len()
     }
@@ -81,14 +81,14 @@ impl Entries for Records {
     fn key(&self, n: usize) -> Vec<u8> {
         let (revision, kv) = &self.0[n];
         let mut key = revision_key(*revision);
-        key.extend(kv.load_key().is_tombstone().then_some(TOMBSTONE));
+        key.extend(kv.load_ignoring_value().is_tombstone().then_some(TOMBSTONE));
         key
     }
 
     fn value_bytes(&self, n: usize) -> usize {
         // All sizes are needed up front, so this must not decompress the value.
-        let (record, head) = (&self.0[n].1, self.0[n].1.load_key());
-        let omitted = record.bytes() - head.bytes();
+        let (record, head) = (&self.0[n].1, self.0[n].1.load_ignoring_value());
+        let omitted = record.uncompressed_bytes() - head.size_bytes();
         let field = if omitted == 0 { 0 } else { 1 + prost::length_delimiter_len(omitted) + omitted };
         convert::key_value(&head).encoded_len() + field
     }
@@ -104,7 +104,7 @@ fn revision_key(Revision { main, sub }: Revision) -> Vec<u8> {
 
 type BucketEntries = Vec<(Vec<u8>, Vec<u8>)>;
 
-fn small_buckets(head: &kvraft::Head) -> impl Iterator<Item = (&'static str, BucketEntries)> {
+fn metadata_buckets(head: &kvraft::Head) -> impl Iterator<Item = (&'static str, BucketEntries)> {
     let auth = head.auth.clone().unwrap_or_default();
     let mut meta = vec![
         (b"consistent_index".to_vec(), head.applied_index.to_be_bytes().to_vec()),
@@ -145,17 +145,17 @@ pub fn read(file: &Bytes, skip_hash_check: bool) -> Result<(State, [u8; HASH_BYT
         );
         ensure!(found[..] == *hash, "the snapshot is corrupt: its checksum does not match");
     }
-    let state = state(&Database::open(file.slice_ref(database))?)?;
+    let state = decode_state(&Database::open(file.slice_ref(database))?)?;
     Ok((state, found))
 }
 
-fn state(database: &Database) -> Result<State> {
+fn decode_state(database: &Database) -> Result<State> {
     let meta = database.bucket("meta")?;
     let meta = |name: &str| meta.iter().find(|(key, _)| key == name).map(|(_, value)| value.clone());
     let number = |name: &str| meta(name).and_then(|mut value| value.try_get_u64().ok()).unwrap_or(0);
     let compacted = meta("scheduledCompactRev").max(meta("finishedCompactRev"));
-    let compacted = compacted.and_then(|key| revision(&key)).map_or(0, |(revision, _)| revision.main);
-    let records = database.bucket("key")?.into_iter().map(|(key, value)| record(&key, value));
+    let compacted = compacted.and_then(|key| decode_revision_key(&key)).map_or(0, |(revision, _)| revision.main);
+    let records = database.bucket("key")?.into_iter().map(|(key, value)| decode_record(&key, value));
     let records: Vec<(Revision, KeyValue)> = records.collect::<Result<_>>()?;
     let newest = records.last().map_or(0, |(revision, _)| revision.main);
     let head = kvraft::Head {
@@ -164,46 +164,46 @@ fn state(database: &Database) -> Result<State> {
         applied_term: number("term").max(BOOTSTRAP_ENTRY.term),
         revision: newest.max(compacted).max(mvcc::Store::default().revision()),
         compact_revision: compacted,
-        leases: messages(database, "lease")?,
-        alarms: alarms(database)?,
-        auth: Some(auth(database)?),
+        leases: decode_bucket(database, "lease")?,
+        alarms: decode_alarms(database)?,
+        auth: Some(decode_auth(database)?),
         ..kvraft::Head::default()
     };
     Ok(State::restore(head, records)?)
 }
 
 /// Decodes a bbolt key into its revision and whether it is a tombstone.
-fn revision(key: &[u8]) -> Option<(Revision, bool)> {
+fn decode_revision_key(key: &[u8]) -> Option<(Revision, bool)> {
     let (mut numbers, mark) = key.split_at_checked(17)?;
     let (main, between, sub) = (numbers.get_i64(), numbers.get_u8(), numbers.get_i64());
     let known = between == b'_' && (mark.is_empty() || mark == [TOMBSTONE]);
     known.then_some((Revision { main, sub }, !mark.is_empty()))
 }
 
-fn record(key: &[u8], value: Bytes) -> Result<(Revision, KeyValue)> {
-    let (revision, deleted) = revision(key).context("malformed revision in the key bucket")?;
+fn decode_record(key: &[u8], value: Bytes) -> Result<(Revision, KeyValue)> {
+    let (revision, deleted) = decode_revision_key(key).context("malformed revision in the key bucket")?;
     let kv = mvccpb::KeyValue::decode(value).with_context(|| format!("revision {} is malformed", revision.main))?;
     let kv = if deleted { KeyValue::tombstone(kv.key, revision.main) } else { convert::key_value_from_wire(kv) };
     Ok((revision, kv))
 }
 
-fn messages<M: Message + Default>(database: &Database, bucket: &str) -> Result<Vec<M>> {
+fn decode_bucket<M: Message + Default>(database: &Database, bucket: &str) -> Result<Vec<M>> {
     let decode = |(_, value): (Bytes, Bytes)| {
         M::decode(value).with_context(|| format!("malformed entry in the {bucket} bucket"))
     };
     database.bucket(bucket)?.into_iter().map(decode).collect()
 }
 
-fn alarms(database: &Database) -> Result<Vec<etcdserverpb::AlarmMember>> {
+fn decode_alarms(database: &Database) -> Result<Vec<etcdserverpb::AlarmMember>> {
     let decode = |(key, _): (Bytes, Bytes)| {
         etcdserverpb::AlarmMember::decode(key).context("malformed entry in the alarm bucket")
     };
     database.bucket("alarm")?.into_iter().map(decode).collect()
 }
 
-fn auth(database: &Database) -> Result<kvraft::Auth> {
-    let users: Vec<authpb::User> = messages(database, "authUsers")?;
-    let roles: Vec<authpb::Role> = messages(database, "authRoles")?;
+fn decode_auth(database: &Database) -> Result<kvraft::Auth> {
+    let users: Vec<authpb::User> = decode_bucket(database, "authUsers")?;
+    let roles: Vec<authpb::Role> = decode_bucket(database, "authRoles")?;
     let mut auth = kvraft::Auth { users, roles, revision: 1, enabled: false };
     for (key, mut value) in database.bucket("auth")? {
         match &key[..] {
@@ -222,7 +222,7 @@ mod tests {
     use super::*;
 
     fn file(state: &State) -> Bytes {
-        let mut writer = Writer::new(&state.head(), state.kv.snapshot());
+        let mut writer = Writer::new(&state.checkpoint_header(), state.kv.snapshot());
         let total = writer.remaining();
         let file: Vec<u8> = writer.by_ref().flatten().collect();
         assert_eq!((file.len() as u64, writer.remaining()), (total, 0));
@@ -232,7 +232,7 @@ mod tests {
     #[test]
     fn a_backup_round_trips_and_corruption_is_detected() {
         let mut state = State { kv: mvcc::Store::compressed(), ..State::default() };
-        state.kv.grant(7, 60).expect("a new lease");
+        state.kv.grant_lease(7, 60).expect("a new lease");
         for n in 0..500_u32 {
             let (key, lease) = (Bytes::from((n % 300).to_string()), i64::from(n % 2) * 7);
             // The longer values are compressed.
@@ -252,7 +252,10 @@ mod tests {
         let (restored, _) = read(&file, false).expect("intact");
         assert_eq!(restored.kv.records(), state.kv.records());
         assert_eq!((restored.kv.revision(), restored.kv.compacted()), (state.kv.revision(), 250));
-        assert_eq!((restored.head().leases, restored.alarms), (state.head().leases, state.alarms));
+        assert_eq!(
+            (restored.checkpoint_header().leases, restored.alarms),
+            (state.checkpoint_header().leases, state.alarms)
+        );
         for at in [0, 20, file.len() / 2, file.len() - 1] {
             let mut flipped = file.to_vec();
             flipped[at] ^= 1;

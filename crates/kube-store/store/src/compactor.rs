@@ -18,7 +18,7 @@ const REVISION_INTERVAL: Duration = Duration::from_secs(300);
 /// In `periodic` mode, the interval of compactions is the retention, up to this limit. The revision is sampled
 /// [`SAMPLES_PER_INTERVAL`] times per interval. etcd does the same.
 const MAX_INTERVAL: Duration = Duration::from_secs(3_600);
-const SAMPLES: u32 = 10;
+const SAMPLES_PER_INTERVAL: u32 = 10;
 
 /// Runs until dropped.
 pub async fn run(mode: Compaction, shared: &SharedState, node: &Handle) {
@@ -32,17 +32,17 @@ pub async fn run(mode: Compaction, shared: &SharedState, node: &Handle) {
                 let _ = compact(revision - retention, shared, node).await;
             }
         }
-        Compaction::Periodic(retention) => periodic(retention, shared, node).await,
+        Compaction::Periodic(retention) => compact_periodically(retention, shared, node).await,
     }
 }
 
-async fn periodic(retention: Duration, shared: &SharedState, node: &Handle) {
-    let mut ticks = interval((retention.min(MAX_INTERVAL) / SAMPLES).max(Duration::from_millis(1)));
-    let mut samples = Samples::new(retention, Instant::now());
+async fn compact_periodically(retention: Duration, shared: &SharedState, node: &Handle) {
+    let mut ticks = interval((retention.min(MAX_INTERVAL) / SAMPLES_PER_INTERVAL).max(Duration::from_millis(1)));
+    let mut samples = RevisionSamples::new(retention, Instant::now());
     loop {
         let now = ticks.tick().await;
         let newest = shared.state.read().kv.revision();
-        if let Some(revision) = samples.take(now, newest)
+        if let Some(revision) = samples.sample_revision(now, newest)
             && compact(revision, shared, node).await
         {
             samples.compacted = now;
@@ -51,20 +51,20 @@ async fn periodic(retention: Duration, shared: &SharedState, node: &Handle) {
 }
 
 /// Periodic samples of the current revision, covering the retention period.
-struct Samples {
+struct RevisionSamples {
     retention: Duration,
     taken: VecDeque<(Instant, i64)>,
     compacted: Instant,
 }
 
-impl Samples {
-    fn new(retention: Duration, now: Instant) -> Samples {
-        Samples { retention, taken: VecDeque::new(), compacted: now }
+impl RevisionSamples {
+    fn new(retention: Duration, now: Instant) -> RevisionSamples {
+        RevisionSamples { retention, taken: VecDeque::new(), compacted: now }
     }
 
     /// Records a sample. If a compaction is due, returns the newest sampled revision that is older than the retention.
     /// It stays due until `compacted` is updated.
-    fn take(&mut self, now: Instant, revision: i64) -> Option<i64> {
+    fn sample_revision(&mut self, now: Instant, revision: i64) -> Option<i64> {
         self.taken.push_back((now, revision));
         let is_old = |(taken, _): &(Instant, i64)| now.duration_since(*taken) >= self.retention;
         while self.taken.get(1).is_some_and(is_old) {
@@ -102,11 +102,11 @@ mod tests {
     /// Simulates one revision per minute on a member that becomes the leader at minute `leads_from`.
     fn compactions(keep_minutes: u64, minutes: u64, leads_from: u64) -> Vec<(u64, i64)> {
         let (begun, minute) = (Instant::now(), Duration::from_secs(60));
-        let mut samples = Samples::new(minute * u32::try_from(keep_minutes).expect("few"), begun);
+        let mut samples = RevisionSamples::new(minute * u32::try_from(keep_minutes).expect("few"), begun);
         let every = keep_minutes.min(60) / 10;
         let taken = (0..=minutes).filter(|m| m % every == 0).filter_map(|m| {
             let now = begun + minute * u32::try_from(m).expect("few");
-            let due = samples.take(now, i64::try_from(m).expect("few"))?;
+            let due = samples.sample_revision(now, i64::try_from(m).expect("few"))?;
             (m >= leads_from).then(|| samples.compacted = now).map(|()| (m, due))
         });
         taken.collect()

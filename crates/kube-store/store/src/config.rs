@@ -25,9 +25,9 @@ mod file;
 mod tls;
 mod unsupported;
 
-pub use environment::{unrecognized, with_environment};
-use tls::FileTls;
+pub use environment::{unrecognized_variables, with_environment};
 pub use tls::Tls;
+use tls::TlsSection;
 pub use unsupported::check_environment;
 
 /// The etcd version that kube-store reports. Clients use it to detect which features are supported.
@@ -40,7 +40,7 @@ const DEFAULT_QUOTA_BYTES: u64 = 2 << 30;
 const DEFAULT_SNAPSHOT_COUNT: u64 = 10_000;
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(600);
 const DEFAULT_CATCHUP_ENTRIES: u64 = 5_000;
-const CORRUPT_CHECK: &str = "InitialCorruptCheck";
+const CORRUPT_CHECK_GATE: &str = "InitialCorruptCheck";
 const LOG_LEVELS: [&str; 6] = ["debug", "info", "warn", "error", "panic", "fatal"];
 const DEFAULT_CLIENT_URL: &str = "http://localhost:2379";
 const DEFAULT_PEER_URL: &str = "http://localhost:2380";
@@ -155,7 +155,7 @@ pub struct Settings {
     #[arg(long, value_name = "FILE")]
     pub peer_crl_file: Option<PathBuf>,
     #[arg(skip)]
-    peer_transport_security: Option<FileTls>,
+    peer_transport_security: Option<TlsSection>,
     /// Bootstrap token that gives clusters with the same peer URLs different cluster IDs
     #[arg(long, default_value = "etcd-cluster")]
     pub initial_cluster_token: String,
@@ -179,7 +179,7 @@ pub struct Settings {
     #[arg(long, value_name = "FILE")]
     pub client_crl_file: Option<PathBuf>,
     #[arg(skip)]
-    client_transport_security: Option<FileTls>,
+    client_transport_security: Option<TlsSection>,
     /// Minimum TLS version for client and peer connections: TLS1.2 or TLS1.3
     #[arg(long, default_value = "TLS1.2")]
     pub tls_min_version: String,
@@ -188,7 +188,7 @@ pub struct Settings {
     pub tls_max_version: String,
     /// Comma-separated list of allowed TLS 1.2 cipher suites, using Go's names (default: all supported suites)
     #[arg(long, default_value = "")]
-    #[serde(deserialize_with = "file::list")]
+    #[serde(deserialize_with = "file::deserialize_list")]
     pub cipher_suites: String,
     /// Common name (CN) that peer client certificates must have
     #[arg(long, value_name = "NAME")]
@@ -199,11 +199,11 @@ pub struct Settings {
     pub max_concurrent_streams: u32,
     /// Idle time after which the server sends a keepalive ping to a client; 0 disables pings
     #[arg(long, default_value = "30s")]
-    #[serde(deserialize_with = "file::duration")]
+    #[serde(deserialize_with = "file::deserialize_duration")]
     pub grpc_keepalive_interval: String,
     /// Time to wait for a reply to a keepalive ping before closing the connection
     #[arg(long, default_value = "20s")]
-    #[serde(deserialize_with = "file::duration")]
+    #[serde(deserialize_with = "file::deserialize_duration")]
     pub grpc_keepalive_timeout: String,
     /// Automatic compaction mode: `periodic` retains history by age, `revision` by number of revisions
     #[arg(long, default_value = "periodic")]
@@ -229,7 +229,7 @@ pub struct Settings {
     pub snapshot_catchup_entries: u64,
     /// Interval of periodic watch progress notifications
     #[arg(long, alias = "experimental-watch-progress-notify-interval", default_value = "10m")]
-    #[serde(alias = "experimental-watch-progress-notify-interval", deserialize_with = "file::duration")]
+    #[serde(alias = "experimental-watch-progress-notify-interval", deserialize_with = "file::deserialize_duration")]
     pub watch_progress_notify_interval: String,
     /// Type of authentication token to issue: `simple`, or `jwt` with options, such as
     /// `jwt,pub-key=FILE,priv-key=FILE,sign-method=RS256,ttl=10m`
@@ -258,7 +258,7 @@ pub struct Settings {
     pub debug: bool,
     /// Comma-separated log destinations: stdout, stderr, or default (stderr)
     #[arg(long, default_value = "default")]
-    #[serde(deserialize_with = "file::list")]
+    #[serde(deserialize_with = "file::deserialize_list")]
     pub log_outputs: String,
     /// Accepted for etcd compatibility: zap or capnslog. Has no effect on the log format
     #[arg(long, default_value = "zap")]
@@ -360,9 +360,9 @@ impl Settings {
         ensure!(!self.name.is_empty(), "--name must not be empty");
         let tls = tls::for_client_port(&self)?;
         let peer_tls = tls::for_peer_port(&self)?;
-        let peers = endpoints("listen-peer-urls", &self.listen_peer_urls, peer_tls.is_some(), "peer-")?;
-        let (tick, election_ticks) = self.ticks()?;
-        let advertise_peer_urls = urls("initial-advertise-peer-urls", &self.initial_advertise_peer_urls)?;
+        let peers = parse_endpoints("listen-peer-urls", &self.listen_peer_urls, peer_tls.is_some(), "peer-")?;
+        let (tick, election_ticks) = self.tick_settings()?;
+        let advertise_peer_urls = parse_urls("initial-advertise-peer-urls", &self.initial_advertise_peer_urls)?;
         let data_dir = self.data_dir.clone().unwrap_or_else(|| PathBuf::from(format!("{}.etcd", self.name)));
         let wal_dir = self.wal_dir.clone().unwrap_or_else(|| data_dir.join("member/wal"));
         let initial_cluster = match cluster::initial(&self.name, &self.initial_cluster, &advertise_peer_urls) {
@@ -375,7 +375,7 @@ impl Settings {
             "existing" => true,
             other => bail!("--initial-cluster-state={other} must be new or existing"),
         };
-        let clients = endpoints("listen-client-urls", &self.listen_client_urls, tls.is_some(), "")?;
+        let clients = parse_endpoints("listen-client-urls", &self.listen_client_urls, tls.is_some(), "")?;
         ensure!(!clients.is_empty(), "--listen-client-urls must contain at least one URL");
         // Without this check, the member would advertise the default URL although it does not listen on it.
         let known = self.advertise_client_urls.is_some() || self.listen_client_urls == DEFAULT_CLIENT_URL;
@@ -390,8 +390,8 @@ impl Settings {
         Ok(Config {
             data_dir,
             wal_dir,
-            metrics: endpoints("listen-metrics-urls", &self.listen_metrics_urls, tls.is_some(), "")?,
-            advertise_client_urls: urls("advertise-client-urls", advertised)?,
+            metrics: parse_endpoints("listen-metrics-urls", &self.listen_metrics_urls, tls.is_some(), "")?,
+            advertise_client_urls: parse_urls("advertise-client-urls", advertised)?,
             peers,
             peer_tls,
             initial_cluster,
@@ -406,7 +406,7 @@ impl Settings {
             progress_interval: self.progress_interval()?,
             tokens: token::Config::parse(&self.auth_token, Duration::from_secs(self.auth_token_ttl))?,
             bcrypt_cost: self.bcrypt_cost,
-            initial_corrupt_check: self.experimental_initial_corrupt_check || self.is_enabled(CORRUPT_CHECK)?,
+            initial_corrupt_check: self.experimental_initial_corrupt_check || self.is_enabled(CORRUPT_CHECK_GATE)?,
             clients,
             tls,
             tls_policy: tls::policy(&self)?,
@@ -416,7 +416,7 @@ impl Settings {
             },
             connection_options: self.connection_options()?,
             quota_bytes: self.quota_bytes(),
-            log_level: self.known_log_level()?,
+            log_level: self.validated_log_level()?,
             log_output: self.log_output()?,
             name: self.name,
             cluster_token: self.initial_cluster_token,
@@ -440,7 +440,7 @@ impl Settings {
         Ok(if interval.is_zero() { PROGRESS_INTERVAL } else { interval })
     }
 
-    fn known_log_level(&self) -> Result<String> {
+    fn validated_log_level(&self) -> Result<String> {
         let (level, known) = (&self.log_level, LOG_LEVELS.join(", "));
         ensure!(LOG_LEVELS.contains(&level.as_str()), "--log-level={level} must be one of {known}");
         Ok(if self.debug { "debug".to_owned() } else { level.clone() })
@@ -460,7 +460,7 @@ impl Settings {
     }
 
     /// Returns the length of a Raft tick, which is one heartbeat interval, and the election timeout in ticks.
-    fn ticks(&self) -> Result<(Duration, usize)> {
+    fn tick_settings(&self) -> Result<(Duration, usize)> {
         let (heartbeat, election) = (self.heartbeat_interval, self.election_timeout);
         ensure!(heartbeat > 0, "--heartbeat-interval must be at least 1 (milliseconds)");
         ensure!(
@@ -501,7 +501,7 @@ fn duration_flag(flag: &str, text: &str, example: &str) -> Result<Duration> {
     duration(text).ok().with_context(|| format!("--{flag}={text} is not a duration such as {example}"))
 }
 
-fn split(text: &str) -> impl Iterator<Item = &str> {
+fn split_commas(text: &str) -> impl Iterator<Item = &str> {
     text.split(',').map(str::trim).filter(|url| !url.is_empty())
 }
 
@@ -519,14 +519,14 @@ pub(crate) fn has_port(url: &str) -> bool {
     port.parse::<u16>().is_ok()
 }
 
-fn urls(flag: &str, text: &str) -> Result<Vec<String>> {
-    let urls = split(text).map(|url| parse_url(flag, url).map(|_| url.trim_end_matches('/').to_owned()));
+fn parse_urls(flag: &str, text: &str) -> Result<Vec<String>> {
+    let urls = split_commas(text).map(|url| parse_url(flag, url).map(|_| url.trim_end_matches('/').to_owned()));
     urls.collect()
 }
 
-fn endpoints(flag: &str, text: &str, have_tls: bool, prefix: &str) -> Result<Vec<Endpoint>> {
+fn parse_endpoints(flag: &str, text: &str, have_tls: bool, prefix: &str) -> Result<Vec<Endpoint>> {
     let mut all = Vec::new();
-    for text in split(text) {
+    for text in split_commas(text) {
         let url = parse_url(flag, text)?;
         let tls = url.scheme() == "https";
         ensure!(have_tls || !tls, "--{flag}: {text} needs --{prefix}cert-file and --{prefix}key-file");

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use mvcc::{Compare, DeleteRange, KeyRange, Op, OpResult, Order, Put, Range, Relation, Target, Txn, Value};
+use mvcc::{Compare, CompareOperand, CompareOperator, DeleteRange, KeyRange, Op, OpResult, Order, Put, Range, Txn};
 
 use crate::error::RequestError;
 use crate::pb::etcdserverpb as pb;
@@ -58,11 +58,11 @@ pub fn range(r: pb::RangeRequest) -> Result<Range, RequestError> {
         SortOrder::Descend => Order::Descend,
     };
     let target = match SortTarget::try_from(r.sort_target).map_err(|_| RequestError::InvalidSortOption)? {
-        SortTarget::Key => Target::Key,
-        SortTarget::Version => Target::Version,
-        SortTarget::Create => Target::Create,
-        SortTarget::Mod => Target::Mod,
-        SortTarget::Value => Target::Value,
+        SortTarget::Key => mvcc::SortTarget::Key,
+        SortTarget::Version => mvcc::SortTarget::Version,
+        SortTarget::Create => mvcc::SortTarget::Create,
+        SortTarget::Mod => mvcc::SortTarget::Mod,
+        SortTarget::Value => mvcc::SortTarget::Value,
     };
     Ok(Range {
         keys: KeyRange::from_wire(r.key, r.range_end),
@@ -132,37 +132,37 @@ fn compare(c: pb::Compare) -> Option<Compare> {
     match (CompareResult::try_from(c.result), CompareTarget::try_from(c.target)) {
         (Err(_), Ok(CompareTarget::Value)) => {
             let keys = KeyRange::from_wire(c.key, c.range_end);
-            Some(Compare { keys, relation: Relation::Greater, value: Value::Create(0) })
+            Some(Compare { keys, relation: CompareOperator::Greater, value: CompareOperand::Create(0) })
         }
         (Err(_), _) | (Ok(CompareResult::Equal), Err(_)) => None,
         (Ok(_), Err(_)) => {
             // An unknown target compares as equal, so any other operator is false. No key has a version below zero.
             let keys = KeyRange::from_wire(c.key, c.range_end);
-            Some(Compare { keys, relation: Relation::Less, value: Value::Version(0) })
+            Some(Compare { keys, relation: CompareOperator::Less, value: CompareOperand::Version(0) })
         }
-        (Ok(_), Ok(_)) => Some(known_compare(c)),
+        (Ok(_), Ok(_)) => Some(convert_valid_compare(c)),
     }
 }
 
-fn known_compare(c: pb::Compare) -> Compare {
+fn convert_valid_compare(c: pb::Compare) -> Compare {
     let relation = match c.result() {
-        CompareResult::Equal => Relation::Equal,
-        CompareResult::NotEqual => Relation::NotEqual,
-        CompareResult::Greater => Relation::Greater,
-        CompareResult::Less => Relation::Less,
+        CompareResult::Equal => CompareOperator::Equal,
+        CompareResult::NotEqual => CompareOperator::NotEqual,
+        CompareResult::Greater => CompareOperator::Greater,
+        CompareResult::Less => CompareOperator::Less,
     };
     // If the operand is missing or belongs to another target, the comparison is with zero.
     let value = match (c.target(), c.target_union) {
-        (CompareTarget::Version, Some(TargetUnion::Version(v))) => Value::Version(v),
-        (CompareTarget::Create, Some(TargetUnion::CreateRevision(v))) => Value::Create(v),
-        (CompareTarget::Mod, Some(TargetUnion::ModRevision(v))) => Value::Mod(v),
-        (CompareTarget::Lease, Some(TargetUnion::Lease(v))) => Value::Lease(v),
-        (CompareTarget::Value, Some(TargetUnion::Value(v))) => Value::Value(v),
-        (CompareTarget::Version, _) => Value::Version(0),
-        (CompareTarget::Create, _) => Value::Create(0),
-        (CompareTarget::Mod, _) => Value::Mod(0),
-        (CompareTarget::Lease, _) => Value::Lease(0),
-        (CompareTarget::Value, _) => Value::Value(bytes::Bytes::new()),
+        (CompareTarget::Version, Some(TargetUnion::Version(v))) => CompareOperand::Version(v),
+        (CompareTarget::Create, Some(TargetUnion::CreateRevision(v))) => CompareOperand::Create(v),
+        (CompareTarget::Mod, Some(TargetUnion::ModRevision(v))) => CompareOperand::Mod(v),
+        (CompareTarget::Lease, Some(TargetUnion::Lease(v))) => CompareOperand::Lease(v),
+        (CompareTarget::Value, Some(TargetUnion::Value(v))) => CompareOperand::Value(v),
+        (CompareTarget::Version, _) => CompareOperand::Version(0),
+        (CompareTarget::Create, _) => CompareOperand::Create(0),
+        (CompareTarget::Mod, _) => CompareOperand::Mod(0),
+        (CompareTarget::Lease, _) => CompareOperand::Lease(0),
+        (CompareTarget::Value, _) => CompareOperand::Value(bytes::Bytes::new()),
     };
     Compare { keys: KeyRange::from_wire(c.key, c.range_end), relation, value }
 }
@@ -187,18 +187,18 @@ fn op(op: pb::RequestOp) -> Result<Op, RequestError> {
 }
 
 pub fn txn_response(result: &mvcc::TxnResult) -> pb::TxnResponse {
-    pb::TxnResponse { header: revision_header(result.revision), ..nested_response(result) }
+    pb::TxnResponse { header: revision_header(result.revision), ..nested_txn_response(result) }
 }
 
 /// As in etcd, the header of a nested transaction has no revision.
-fn nested_response(result: &mvcc::TxnResult) -> pb::TxnResponse {
+fn nested_txn_response(result: &mvcc::TxnResult) -> pb::TxnResponse {
     use pb::response_op::Response;
     let response = |result: &OpResult| {
         let response = match result {
             OpResult::Range(r) => Response::ResponseRange(range_response(r)),
             OpResult::Put(r) => Response::ResponsePut(put_response(r)),
             OpResult::Delete(r) => Response::ResponseDeleteRange(delete_response(r)),
-            OpResult::Txn(r) => Response::ResponseTxn(nested_response(r)),
+            OpResult::Txn(r) => Response::ResponseTxn(nested_txn_response(r)),
         };
         pb::ResponseOp { response: Some(response) }
     };

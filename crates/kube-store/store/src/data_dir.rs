@@ -32,7 +32,7 @@ use crate::pb::kvraft::{Bootstrap, MembersResponse};
 use crate::raft_node;
 use crate::state::{BOOTSTRAP_ENTRY, State};
 
-const RESTORING: &str = "restoring";
+const RESTORE_MARKER_FILE: &str = "restoring";
 
 pub(crate) struct DataDir {
     pub member_id: u64,
@@ -55,13 +55,13 @@ pub async fn open<F: Future<Output = Result<Option<MembersResponse>>>>(
     let wal_dir = config.wal_dir.clone();
     refuse_etcd_data(&member)?;
     ensure!(
-        !Marker(member.join(RESTORING)).exists()?,
+        !BootstrapMarker(member.join(RESTORE_MARKER_FILE)).exists()?,
         "{} contains an interrupted restore: remove the directory and restore again",
         member.display()
     );
     let mut checkpoint = Checkpoint::open(&member.join("checkpoint"))?;
     let mut saved = checkpoint.load()?;
-    let bootstrapping = Marker(member.join("founding"));
+    let bootstrapping = BootstrapMarker(member.join("founding"));
     if !Wal::exists(&wal_dir)? {
         ensure!(
             !config.force_new_cluster,
@@ -77,27 +77,27 @@ pub async fn open<F: Future<Output = Result<Option<MembersResponse>>>>(
             wal_dir.display()
         );
         incarnations::delete(&wal_dir)?;
-        bootstrapping.begin()?;
+        bootstrapping.create_file()?;
         let initial = match found().await? {
-            Some(found) => joined(config, found)?,
-            None => bootstrapped(config),
+            Some(found) => joining_state(config, found)?,
+            None => bootstrap_state(config),
         };
-        let opened = begin(config, checkpoint, initial)?;
-        bootstrapping.end()?;
+        let opened = write_initial_files(config, checkpoint, initial)?;
+        bootstrapping.remove_file()?;
         return Ok(opened);
     }
     // A bootstrap may have been interrupted just before it removed its marker.
-    bootstrapping.end()?;
+    bootstrapping.remove_file()?;
     // A bootstrap member whose WAL was never truncated can recover from the WAL alone.
     let applied = saved.as_ref().map_or(BOOTSTRAP_ENTRY, |state| state.applied);
     let mut apply = |entry: &raftlog::Entry, metadata: &Bytes| {
-        saved.as_mut().is_some_and(|state| raft_node::replay(state, entry, metadata))
+        saved.as_mut().is_some_and(|state| raft_node::replay_entry(state, entry, metadata))
     };
     let (mut wal, mut recovered) = Wal::open(&wal_dir, applied.index, Options::default(), &mut apply)?;
     if wal.last_index() < applied.index {
         // The WAL may end before the checkpoint only after a crash between saving a snapshot and resetting the WAL.
         ensure!(
-            checkpoint.is_installed()?,
+            checkpoint.is_leader_snapshot()?,
             "the WAL in {} is corrupt: it ends at entry {}, but the checkpoint is at entry {}. To recover, remove the \
              member and add it again with an empty data directory. A single-member cluster must be restored from a \
              snapshot",
@@ -124,13 +124,13 @@ pub async fn open<F: Future<Output = Result<Option<MembersResponse>>>>(
 }
 
 /// Writes the first checkpoint and then the WAL. With a WAL but no checkpoint, the member would know no peers.
-fn begin(
+fn write_initial_files(
     config: &Config,
     mut checkpoint: Checkpoint,
     InitialState { bootstrap, state, peers }: InitialState,
 ) -> Result<DataDir> {
     let Bootstrap { cluster_id, member_id, .. } = bootstrap;
-    checkpoint.replace(&state.head(), &[])?;
+    checkpoint.replace(&state.checkpoint_header(), &[])?;
     let metadata = Bytes::from(bootstrap.encode_to_vec());
     let wal = Wal::create(&config.wal_dir, metadata.clone(), state.applied, Options::default())?;
     sync_dir(&config.data_dir)?;
@@ -151,14 +151,14 @@ struct InitialState {
     peers: Vec<pb::Member>,
 }
 
-fn bootstrapped(config: &Config) -> InitialState {
+fn bootstrap_state(config: &Config) -> InitialState {
     let bootstrap = bootstrap(config, &[]);
     InitialState { state: State::bootstrapped(bootstrap.clone()), bootstrap, peers: Vec::new() }
 }
 
 /// A joining member starts with an empty state, which the leader's snapshot replaces. It needs the list of peers to
 /// answer the leader until then.
-fn joined(config: &Config, found: MembersResponse) -> Result<InitialState> {
+fn joining_state(config: &Config, found: MembersResponse) -> Result<InitialState> {
     let own = |m: &&pb::Member| m.peer_ur_ls.iter().any(|url| config.advertise_peer_urls.contains(url));
     let member_id =
         found.members.iter().find(own).context("no cluster member matches --initial-advertise-peer-urls")?.id;
@@ -190,24 +190,24 @@ pub fn restore(config: &Config, snapshot: &Path, skip_hash_check: bool, bump_rev
         "{} already contains a WAL: restore with an empty WAL directory",
         config.wal_dir.display()
     );
-    let restoring = Marker(member.join(RESTORING));
-    restoring.begin()?;
+    let restoring = BootstrapMarker(member.join(RESTORE_MARKER_FILE));
+    restoring.create_file()?;
     let bootstrap = bootstrap(config, &hash);
     let metadata = Bytes::from(bootstrap.encode_to_vec());
     let founded = State::bootstrapped(bootstrap);
     (state.cluster_id, state.members, state.conf) = (founded.cluster_id, founded.members, founded.conf);
     state.removed.clear();
-    Checkpoint::open(&member.join("checkpoint"))?.replace(&state.head(), &state.kv.snapshot())?;
+    Checkpoint::open(&member.join("checkpoint"))?.replace(&state.checkpoint_header(), &state.kv.snapshot())?;
     Wal::create(&config.wal_dir, metadata, state.applied, Options::default())?;
     sync_dir(&config.data_dir)?;
-    restoring.end()?;
+    restoring.remove_file()?;
     println!("restored revision {} into {}", state.kv.revision(), config.data_dir.display());
     Ok(())
 }
 
 /// Returns the same keys with the revision increased, and compacted to that revision.
 fn with_bumped_revision(state: &State, by: i64) -> Result<State> {
-    let mut head = state.head();
+    let mut head = state.checkpoint_header();
     head.revision = head.revision.checked_add(by).context("--bump-revision is too large")?;
     head.compact_revision = head.revision;
     Ok(State::restore(head, state.kv.records().into_iter().map(|(at, kv)| (at, (*kv).clone())))?)
@@ -246,20 +246,20 @@ fn lock_dir(dir: &Path) -> Result<File> {
 }
 
 /// A marker file that exists while the WAL and the checkpoint are being created.
-struct Marker(PathBuf);
+struct BootstrapMarker(PathBuf);
 
-impl Marker {
+impl BootstrapMarker {
     fn exists(&self) -> Result<bool> {
         self.0.try_exists().with_context(|| format!("cannot check whether {} exists", self.0.display()))
     }
 
-    fn begin(&self) -> Result<()> {
+    fn create_file(&self) -> Result<()> {
         File::create(&self.0).with_context(|| format!("cannot create {}", self.0.display()))?;
         sync_dir(self.0.parent().expect("it lies in the data directory"))
     }
 
     /// The removal is not synced. A marker that reappears after a power failure is harmless, because both files exist.
-    fn end(&self) -> Result<()> {
+    fn remove_file(&self) -> Result<()> {
         remove(&self.0)
     }
 }
@@ -284,7 +284,7 @@ fn bootstrap(config: &Config, origin: &[u8]) -> Bootstrap {
     let member = |(name, urls): &(String, Vec<String>)| {
         let mut peer_ur_ls = urls.clone();
         peer_ur_ls.sort();
-        let id = members::id(&[peer_ur_ls.concat().as_bytes(), config.cluster_token.as_bytes(), origin]);
+        let id = members::derive_id(&[peer_ur_ls.concat().as_bytes(), config.cluster_token.as_bytes(), origin]);
         // A member's name is normally recorded when it starts and publishes it. A sole member is named at once.
         let alone = config.initial_cluster.len() == 1;
         let name = if alone { name.clone() } else { String::new() };
@@ -297,5 +297,5 @@ fn bootstrap(config: &Config, origin: &[u8]) -> Bootstrap {
     let member_id = members.iter().find(|m| m.peer_ur_ls == own).map_or(0, |m| m.id);
     members.sort_by_key(|m| m.id);
     let ids: Vec<u8> = members.iter().flat_map(|m| m.id.to_be_bytes()).collect();
-    Bootstrap { cluster_id: members::id(&[&ids]), member_id, members }
+    Bootstrap { cluster_id: members::derive_id(&[&ids]), member_id, members }
 }

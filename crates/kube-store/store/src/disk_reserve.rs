@@ -7,27 +7,31 @@ use std::time::Duration;
 
 const INTERVAL: Duration = Duration::from_secs(60);
 /// While the disk is not full, its free space is checked once per this many bytes of writes.
-const MEASURE_BYTES: usize = 1 << 20;
+const BYTES_BETWEEN_CHECKS: usize = 1 << 20;
 /// An estimate of what a write needs besides its keys and values.
 const WRITE_OVERHEAD_BYTES: usize = 256;
 
 /// Detects that the reserved disk space is exhausted, early enough that the WAL still has most of a segment left.
 #[derive(Default)]
-pub struct Reserves {
+pub struct DiskReserveMonitor {
     dirs: Vec<PathBuf>,
     unmeasured_bytes: AtomicUsize,
     are_exhausted: AtomicBool,
 }
 
-impl Reserves {
-    pub fn new(dirs: &[PathBuf]) -> Reserves {
-        Reserves { dirs: dirs.to_vec(), unmeasured_bytes: MEASURE_BYTES.into(), are_exhausted: false.into() }
+impl DiskReserveMonitor {
+    pub fn new(dirs: &[PathBuf]) -> DiskReserveMonitor {
+        DiskReserveMonitor {
+            dirs: dirs.to_vec(),
+            unmeasured_bytes: BYTES_BETWEEN_CHECKS.into(),
+            are_exhausted: false.into(),
+        }
     }
 
     /// Counts a write of this size, and returns whether the disk has no room for more.
     pub fn are_exhausted(&self, bytes: usize) -> bool {
         let unmeasured = self.unmeasured_bytes.fetch_add(bytes + WRITE_OVERHEAD_BYTES, Relaxed);
-        if unmeasured < MEASURE_BYTES && !self.are_exhausted.load(Relaxed) {
+        if unmeasured < BYTES_BETWEEN_CHECKS && !self.are_exhausted.load(Relaxed) {
             return false;
         }
         self.unmeasured_bytes.store(0, Relaxed);

@@ -17,7 +17,7 @@ use crate::pb::kvraft::command::Op;
 use crate::pb::kvraft::conf_change::{Single, Type};
 use crate::pb::kvraft::member_change::Kind;
 use crate::pb::kvraft::{ConfChange, MemberChange};
-use crate::raft_node::{leave_joint_entry, member_change_entry, to_log};
+use crate::raft_node::{entry_to_log, leave_joint_entry, member_change_entry};
 use crate::state::State;
 
 /// Appends the removal of all other members to both the WAL and `recovered`. Does nothing if there are no other
@@ -63,12 +63,12 @@ pub fn remove_other_members(wal: &mut Wal, recovered: &mut Recovered, state: &St
 fn known_members(recovered: &Recovered, state: &State) -> Result<BTreeSet<u64>> {
     let mut known: BTreeSet<u64> = state.members.keys().copied().collect();
     for entry in &recovered.entries {
-        known.extend(change_of(entry)?.changes.iter().map(|single| single.node_id));
+        known.extend(decode_conf_change(entry)?.changes.iter().map(|single| single.node_id));
     }
     Ok(known)
 }
 
-fn change_of(entry: &raftlog::Entry) -> Result<ConfChange> {
+fn decode_conf_change(entry: &raftlog::Entry) -> Result<ConfChange> {
     if i32::from(entry.kind) != EntryType::EntryConfChangeV2 as i32 {
         return Ok(ConfChange::default());
     }
@@ -80,9 +80,9 @@ fn blank_own_removals(entries: &mut [raftlog::Entry], member_id: u64) -> Result<
     let removes = |single: &Single| single.node_id == member_id && single.change_type() == Type::RemoveNode;
     let mut first = entries.len();
     for (at, entry) in entries.iter_mut().enumerate() {
-        if change_of(entry)?.changes.iter().any(removes) {
+        if decode_conf_change(entry)?.changes.iter().any(removes) {
             let empty = Entry { index: entry.index, term: entry.term, ..Entry::default() };
-            *entry = to_log(empty);
+            *entry = entry_to_log(empty);
             first = first.min(at);
         }
     }
@@ -99,7 +99,7 @@ fn removal_entries(member_id: u64, others: &[u64]) -> Vec<raftlog::Entry> {
     };
     let removals = others.iter().map(|id| step(Kind::Remove, *id));
     let steps = [leave_joint_entry(), step(Kind::Promote, member_id)].into_iter().chain(removals);
-    steps.map(to_log).collect()
+    steps.map(entry_to_log).collect()
 }
 
 #[cfg(test)]
@@ -127,7 +127,7 @@ mod tests {
         let put = || Entry { data: b"put".to_vec(), ..Entry::default() };
         let written = (1..)
             .zip([put(), removal(1), removal(2), put()])
-            .map(|(index, entry)| Record::Entry(to_log(Entry { index, term: 1, ..entry })));
+            .map(|(index, entry)| Record::Entry(entry_to_log(Entry { index, term: 1, ..entry })));
         wal.append(&written.collect::<Vec<_>>()).expect("writable");
         drop(wal);
 
@@ -139,7 +139,7 @@ mod tests {
         let (mut wal, reopened) = Wal::open(dir.path(), 0, Options::default(), &mut |_, _| false).expect("a log");
         assert_eq!(reopened.entries, recovered.entries);
         let log = &reopened.entries;
-        let expected = [put(), Entry::default(), removal(2), put()].map(to_log);
+        let expected = [put(), Entry::default(), removal(2), put()].map(entry_to_log);
         let what = |entry: &raftlog::Entry| (entry.kind, entry.data.clone());
         assert!(log.iter().map(what).take(4).eq(expected.iter().map(what)), "{log:?}");
         assert!(log.iter().map(|entry| entry.index).eq(1..=8), "it leaves what is joint, votes, and removes two");

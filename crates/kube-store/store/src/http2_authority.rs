@@ -28,10 +28,10 @@ const AUTHORITY: u8 = 0x41;
 const HUFFMAN_FLAG: u8 = 0x80;
 /// The length of both `http://` and `httpx--` in HPACK's Huffman code.
 const SCHEME_BITS: u32 = 41;
-const HUFFMAN_URL: u64 = code(&[(0x27, 6), (0x09, 5), (0x09, 5), (0x2b, 6), (0x5c, 7), (0x18, 6), (0x18, 6)]);
-const HUFFMAN_NAME: u64 = code(&[(0x27, 6), (0x09, 5), (0x09, 5), (0x2b, 6), (0x79, 7), (0x16, 6), (0x16, 6)]);
-const PLAIN_URL: &[u8; 7] = b"http://";
-const PLAIN_NAME: &[u8; 7] = b"httpx--";
+const HUFFMAN_HTTP_SCHEME: u64 = code(&[(0x27, 6), (0x09, 5), (0x09, 5), (0x2b, 6), (0x5c, 7), (0x18, 6), (0x18, 6)]);
+const HUFFMAN_REPLACEMENT: u64 = code(&[(0x27, 6), (0x09, 5), (0x09, 5), (0x2b, 6), (0x79, 7), (0x16, 6), (0x16, 6)]);
+const PLAIN_HTTP_SCHEME: &[u8; 7] = b"http://";
+const PLAIN_REPLACEMENT: &[u8; 7] = b"httpx--";
 
 /// Concatenates Huffman codes, given as `(code, length)`, starting at the highest bit.
 const fn code(codes: &[(u64, u32)]) -> u64 {
@@ -66,7 +66,7 @@ impl<T: AsyncRead + Unpin> AuthorityRewriter<T> {
     }
 
     /// Parses the buffered bytes, and advances `forwardable` over those that may be passed on.
-    fn scan(&mut self) {
+    fn parse_buffered(&mut self) {
         let matched =
             self.buffered[self.forwardable..].iter().zip(&PREFACE[self.preface..]).take_while(|(a, b)| a == b).count();
         self.preface += matched;
@@ -102,22 +102,22 @@ fn replace_scheme(headers: &mut [u8]) {
         let url = &window[2..];
         window[0] == AUTHORITY
             && if window[1] & HUFFMAN_FLAG == 0 {
-                url.starts_with(PLAIN_URL)
+                url.starts_with(PLAIN_HTTP_SCHEME)
             } else {
-                (bits(url) ^ HUFFMAN_URL) >> (64 - SCHEME_BITS) == 0
+                (read_u64(url) ^ HUFFMAN_HTTP_SCHEME) >> (64 - SCHEME_BITS) == 0
             }
     };
     let Some(at) = headers.windows(2 + 8).position(found) else { return };
     let (is_huffman, url) = (headers[at + 1] & HUFFMAN_FLAG != 0, &mut headers[at + 2..at + 10]);
     if is_huffman {
-        let rest = bits(url) << SCHEME_BITS >> SCHEME_BITS;
-        url.copy_from_slice(&(HUFFMAN_NAME | rest).to_be_bytes());
+        let rest = read_u64(url) << SCHEME_BITS >> SCHEME_BITS;
+        url.copy_from_slice(&(HUFFMAN_REPLACEMENT | rest).to_be_bytes());
     } else {
-        url[..PLAIN_NAME.len()].copy_from_slice(PLAIN_NAME);
+        url[..PLAIN_REPLACEMENT.len()].copy_from_slice(PLAIN_REPLACEMENT);
     }
 }
 
-fn bits(mut bytes: &[u8]) -> u64 {
+fn read_u64(mut bytes: &[u8]) -> u64 {
     bytes.get_u64()
 }
 
@@ -129,7 +129,7 @@ impl<T: AsyncRead + Unpin> AsyncRead for AuthorityRewriter<T> {
             let mut read = ReadBuf::new(&mut room);
             ready!(Pin::new(&mut this.inner).poll_read(cx, &mut read))?;
             this.buffered.extend_from_slice(read.filled());
-            this.scan();
+            this.parse_buffered();
             if read.filled().is_empty() {
                 // End of stream: pass on whatever is buffered.
                 this.done = true;
@@ -183,8 +183,8 @@ mod tests {
         for piece in [1, 7, 1000] {
             let sent = connection(b"http://127.0.0.1:2379");
             let mut expected = sent.clone();
-            let at = sent.windows(7).position(|w| w == PLAIN_URL).expect("in the first request");
-            expected[at..at + 7].copy_from_slice(PLAIN_NAME);
+            let at = sent.windows(7).position(|w| w == PLAIN_HTTP_SCHEME).expect("in the first request");
+            expected[at..at + 7].copy_from_slice(PLAIN_REPLACEMENT);
             assert_eq!(through(&sent, piece).await, expected, "in pieces of {piece}");
             let sent = connection(b"127.0.0.1:2379");
             assert_eq!(through(&sent, piece).await, sent, "an authority, in pieces of {piece}");
@@ -194,10 +194,10 @@ mod tests {
     #[test]
     fn a_huffman_coded_url_keeps_its_length_and_host() {
         let mut headers = vec![0x83, AUTHORITY, HUFFMAN_FLAG | 16];
-        headers.extend((HUFFMAN_URL | 0x2a_aaaa).to_be_bytes());
+        headers.extend((HUFFMAN_HTTP_SCHEME | 0x2a_aaaa).to_be_bytes());
         headers.extend([0xaa; 8]);
         let mut expected = headers.clone();
-        expected[3..11].copy_from_slice(&(HUFFMAN_NAME | 0x2a_aaaa).to_be_bytes());
+        expected[3..11].copy_from_slice(&(HUFFMAN_REPLACEMENT | 0x2a_aaaa).to_be_bytes());
         replace_scheme(&mut headers);
         assert_eq!(headers, expected);
         replace_scheme(&mut headers[..4]);

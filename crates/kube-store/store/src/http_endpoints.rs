@@ -13,14 +13,17 @@ use crate::shared::SharedState;
 
 const JSON: &str = "application/json";
 
-pub fn pages(shared: &Arc<SharedState>, quota_bytes: u64) -> Health {
+pub fn build_endpoints(shared: &Arc<SharedState>, quota_bytes: u64) -> Health {
     let health = Health::new();
     let alive = shared.clone();
-    health.live("raft", move || if alive.status.failed() { Err("the Raft node failed".into()) } else { Ok(()) });
+    health.add_liveness_check(
+        "raft",
+        move || if alive.status.failed() { Err("the Raft node failed".into()) } else { Ok(()) },
+    );
     let ready = shared.clone();
     health.ready("linearizable_read", move || unhealthy_reason(&ready, "").map_or(Ok(()), |why| Err(why.into())));
     let checked = shared.clone();
-    health.status_page("/health", move |query| {
+    health.add_page_with_status("/health", move |query| {
         let why = unhealthy_reason(&checked, query);
         let (code, count) = match why {
             Some(_) => (StatusCode::SERVICE_UNAVAILABLE, &checked.metrics.health_failures),
@@ -30,7 +33,7 @@ pub fn pages(shared: &Arc<SharedState>, quota_bytes: u64) -> Health {
         let body = serde_json::json!({ "health": why.is_none().to_string(), "reason": why.unwrap_or_default() });
         (code, JSON, body.to_string())
     });
-    health.page("/version", || {
+    health.add_page("/version", || {
         let version = serde_json::json!({ "etcdserver": ETCD_VERSION, "etcdcluster": CLUSTER_VERSION });
         (JSON, version.to_string())
     });
@@ -41,7 +44,7 @@ pub fn pages(shared: &Arc<SharedState>, quota_bytes: u64) -> Health {
 /// Makes `/health` and `/readyz` run a linearizable read before they respond.
 pub fn probe_before_health_checks(health: &Health, shared: &Arc<SharedState>, node: Handle) {
     let shared = shared.clone();
-    health.prepare(move |path, query| {
+    health.set_request_hook(move |path, query| {
         let reads = matches!(path, "/health" | "/readyz") && !has_parameter(query, ("serializable", "true"));
         let (shared, node) = (shared.clone(), node.clone());
         Box::pin(async move {

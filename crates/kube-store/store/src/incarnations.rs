@@ -23,22 +23,22 @@ const FILE: &str = "incarnations";
 /// The incarnation numbers of this member and its peers. The default value has no file, and neither sends nor remembers
 /// numbers.
 #[derive(Debug, Default)]
-pub struct Incarnations {
+pub struct WalIncarnations {
     path: PathBuf,
-    record: Mutex<Record>,
+    record: Mutex<StoredIncarnations>,
 }
 
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
-struct Record {
+struct StoredIncarnations {
     own: u64,
     /// Numbers by member ID, including those of removed members.
     peers: BTreeMap<u64, u64>,
 }
 
 /// Loads the numbers, and creates this member's if the WAL is new.
-pub fn open(wal_dir: &Path) -> Result<Incarnations> {
+pub fn open(wal_dir: &Path) -> Result<WalIncarnations> {
     let path = wal_dir.join(FILE);
-    let record: Record = match fs::read(&path) {
+    let record: StoredIncarnations = match fs::read(&path) {
         Ok(bytes) => serde_json::from_slice(&bytes).with_context(|| {
             let path = path.display();
             format!(
@@ -46,13 +46,13 @@ pub fn open(wal_dir: &Path) -> Result<Incarnations> {
             )
         })?,
         Err(error) if error.kind() == ErrorKind::NotFound => {
-            let record = Record { own: rand::random::<u64>().max(1), ..Record::default() };
+            let record = StoredIncarnations { own: rand::random::<u64>().max(1), ..StoredIncarnations::default() };
             write(&path, &record)?;
             record
         }
         Err(error) => return Err(error).with_context(|| format!("cannot read {}", path.display())),
     };
-    Ok(Incarnations { path, record: Mutex::new(record) })
+    Ok(WalIncarnations { path, record: Mutex::new(record) })
 }
 
 /// Deletes the numbers of an earlier WAL before a new one is created. The deletion is durable once the directory is
@@ -61,13 +61,13 @@ pub fn delete(wal_dir: &Path) -> Result<()> {
     remove(&wal_dir.join(FILE))
 }
 
-impl Incarnations {
+impl WalIncarnations {
     /// Returns this member's number, or `None` without a data directory.
-    pub fn own(&self) -> Option<u64> {
+    pub fn own_number(&self) -> Option<u64> {
         Some(self.record.lock().own).filter(|own| *own != 0)
     }
 
-    pub fn of(&self, peer: u64) -> Option<u64> {
+    pub fn peer_number(&self, peer: u64) -> Option<u64> {
         self.record.lock().peers.get(&peer).copied()
     }
 
@@ -87,7 +87,7 @@ impl Incarnations {
 }
 
 /// Replaces the file atomically.
-fn write(path: &Path, record: &Record) -> Result<()> {
+fn write(path: &Path, record: &StoredIncarnations) -> Result<()> {
     let new = path.with_extension("new");
     let bytes = serde_json::to_vec(record).expect("it holds numbers only");
     let written = File::create(&new).and_then(|mut file| {
@@ -107,15 +107,18 @@ mod tests {
     fn the_first_number_of_a_peer_is_remembered() {
         let dir = tempfile::tempdir().expect("a temporary directory");
         let known = open(dir.path()).expect("writable");
-        let check = |known: &Incarnations, peer: u64, number: u64, expected: bool| {
+        let check = |known: &WalIncarnations, peer: u64, number: u64, expected: bool| {
             assert_eq!(known.matches_or_record(peer, number).expect("writable"), expected, "{peer} {number}");
         };
         check(&known, 7, 70, true);
         check(&known, 7, 71, false);
         check(&known, 8, u64::MAX, true);
         let again = open(dir.path()).expect("readable");
-        assert!(again.own().is_some() && again.own() == known.own());
-        assert_eq!([again.of(7), again.of(8), again.of(9)], [Some(70), Some(u64::MAX), None]);
+        assert!(again.own_number().is_some() && again.own_number() == known.own_number());
+        assert_eq!(
+            [again.peer_number(7), again.peer_number(8), again.peer_number(9)],
+            [Some(70), Some(u64::MAX), None]
+        );
         check(&again, 7, 71, false);
         check(&again, 7, 70, true);
     }
@@ -128,12 +131,16 @@ mod tests {
         delete(dir.path()).expect("removable");
         delete(dir.path()).expect("nothing is there to remove");
         let second = open(dir.path()).expect("writable");
-        assert!(second.own() != first.own() && second.of(7).is_none());
+        assert!(second.own_number() != first.own_number() && second.peer_number(7).is_none());
     }
 
     #[test]
     fn an_incarnation_that_cannot_be_stored_stays_unknown() {
-        let nowhere = Incarnations::default();
-        assert!(nowhere.own().is_none() && nowhere.matches_or_record(7, 70).is_err() && nowhere.of(7).is_none());
+        let nowhere = WalIncarnations::default();
+        assert!(
+            nowhere.own_number().is_none()
+                && nowhere.matches_or_record(7, 70).is_err()
+                && nowhere.peer_number(7).is_none()
+        );
     }
 }

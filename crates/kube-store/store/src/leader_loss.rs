@@ -26,7 +26,7 @@ pub async fn run(shared: &SharedState, election_timeout: Duration) -> Infallible
 }
 
 /// Returns once there has been no leader for too long. Never returns if `requires_leader` is false.
-pub async fn wait(shared: &SharedState, requires_leader: bool) {
+pub async fn wait_for_leader_loss(shared: &SharedState, requires_leader: bool) {
     if !requires_leader {
         return std::future::pending().await;
     }

@@ -25,7 +25,7 @@ const MAX_REVOKED_PER_ROUND: usize = 500;
 pub const RETRY_DELAY: Duration = Duration::from_millis(500);
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Renewal {
+pub enum RenewalResult {
     Renewed,
     Expired,
     /// This member is not the leader.
@@ -85,7 +85,7 @@ impl Lessor {
     /// Starts tracking deadlines when this member becomes the leader. Every lease gets its full TTL.
     pub fn promote(&self, leases: &Leases) {
         let now = self.now_ms();
-        let expiry = Expiry::promote(leases, now);
+        let expiry = Expiry::for_new_leader(leases, now);
         *self.leading.lock() =
             Some(LeaderState { expiry, confirmable_from_ms: now, confirmed_until_ms: 0, behind: true });
         self.changed.notify_one();
@@ -97,7 +97,7 @@ impl Lessor {
     }
 
     /// Records that a quorum confirmed this leader in response to a request made at `requested_ms`.
-    pub fn confirm(&self, requested_ms: u64, window_ms: u64) {
+    pub fn confirm_leadership(&self, requested_ms: u64, window_ms: u64) {
         if let Some(leading) =
             self.leading.lock().as_mut().filter(|leading| leading.confirmable_from_ms <= requested_ms)
         {
@@ -107,7 +107,7 @@ impl Lessor {
 
     /// Records whether this member has committed entries that it has not applied, as when its disk is the slowest. Must
     /// be called before any other member learns the commit index from this one.
-    pub fn set_behind(&self, behind: bool) {
+    pub fn set_has_unapplied(&self, behind: bool) {
         if let Some(leading) = self.leading.lock().as_mut() {
             leading.behind = behind;
         }
@@ -130,7 +130,7 @@ impl Lessor {
     }
 
     /// Returns the lease IDs, ordered by deadline. A follower knows no deadlines, and orders by TTL.
-    pub fn by_expiry(&self, leases: &Leases) -> Vec<i64> {
+    pub fn ids_by_expiry(&self, leases: &Leases) -> Vec<i64> {
         let leading = self.leading.lock();
         let deadline = |id| leading.as_ref().and_then(|leading| leading.expiry.deadline_ms(id));
         let mut sorted: Vec<_> = leases.iter().map(|(id, lease)| (deadline(id), lease.ttl_seconds, id)).collect();
@@ -152,17 +152,17 @@ impl Lessor {
     }
 
     /// Renews a lease for a keep-alive request. An expired lease is about to be revoked, and cannot be renewed.
-    pub fn keep_alive(&self, id: i64, ttl_seconds: i64) -> Renewal {
+    pub fn keep_alive(&self, id: i64, ttl_seconds: i64) -> RenewalResult {
         let now = self.now_ms();
         match self.leading.lock().as_mut() {
             Some(leading) => leading.keep_alive(id, ttl_seconds, now),
-            None => Renewal::NotLeader,
+            None => RenewalResult::NotLeader,
         }
     }
 
     /// Like [`Lessor::keep_alive`], if a confirmation can be reused. Otherwise returns `None`, and the caller must
     /// contact a quorum. The caller must hold the state's lock, so that no entry is applied meanwhile.
-    pub fn keep_alive_if_confirmed(&self, id: i64, ttl_seconds: i64) -> Option<Renewal> {
+    pub fn keep_alive_if_confirmed(&self, id: i64, ttl_seconds: i64) -> Option<RenewalResult> {
         // Read the clock after taking the lock, so that a pause in between cannot make an outdated confirmation look
         // valid.
         let mut leading = self.leading.lock();
@@ -171,7 +171,7 @@ impl Lessor {
         Some(leading.keep_alive(id, ttl_seconds, now))
     }
 
-    pub fn revoked(&self, id: i64) {
+    pub fn on_revoked(&self, id: i64) {
         if let Some(leading) = self.leading.lock().as_mut() {
             leading.expiry.remove(id);
         }
@@ -190,7 +190,7 @@ impl Lessor {
     }
 
     /// Returns the expired leases once there are any. They are returned again until they are revoked.
-    pub async fn expired(&self) -> Vec<i64> {
+    pub async fn wait_for_expired(&self) -> Vec<i64> {
         loop {
             let changed = self.changed.notified();
             let expired = self.expired_now();
@@ -210,13 +210,13 @@ impl Lessor {
 }
 
 impl LeaderState {
-    fn keep_alive(&mut self, id: i64, ttl_seconds: i64, now: u64) -> Renewal {
+    fn keep_alive(&mut self, id: i64, ttl_seconds: i64, now: u64) -> RenewalResult {
         if self.expiry.is_expired(id, now) {
-            return Renewal::Expired;
+            return RenewalResult::Expired;
         }
         // The deadline only moves later, so no wake-up is needed.
         self.expiry.renew(id, ttl_seconds, now);
-        Renewal::Renewed
+        RenewalResult::Renewed
     }
 }
 
@@ -227,11 +227,11 @@ mod tests {
     #[test]
     fn an_expired_lease_is_not_renewed() {
         let lessor = Lessor::default();
-        assert_eq!(lessor.keep_alive(1, 60), Renewal::NotLeader);
+        assert_eq!(lessor.keep_alive(1, 60), RenewalResult::NotLeader);
         lessor.promote(&Leases::default());
         lessor.renew(1, 60);
-        assert_eq!(lessor.keep_alive(1, 0), Renewal::Renewed);
-        assert_eq!(lessor.keep_alive(1, 60), Renewal::Expired);
+        assert_eq!(lessor.keep_alive(1, 0), RenewalResult::Renewed);
+        assert_eq!(lessor.keep_alive(1, 60), RenewalResult::Expired);
     }
 
     #[test]
@@ -241,10 +241,10 @@ mod tests {
             leases.grant(id, ttl_seconds).expect("a new one");
         }
         let lessor = Lessor::default();
-        assert_eq!(lessor.by_expiry(&leases), [8, 9, 7]);
+        assert_eq!(lessor.ids_by_expiry(&leases), [8, 9, 7]);
         lessor.promote(&leases);
         lessor.renew(8, 6000);
-        assert_eq!(lessor.by_expiry(&leases), [9, 8, 7]);
+        assert_eq!(lessor.ids_by_expiry(&leases), [9, 8, 7]);
     }
 
     #[test]
@@ -252,34 +252,34 @@ mod tests {
         let lessor = Lessor::default();
         let check = |now: u64, sure: bool| {
             lessor.set_now_ms(now);
-            assert_eq!(lessor.keep_alive_if_confirmed(1, 60), sure.then_some(Renewal::Renewed), "at {now} ms");
+            assert_eq!(lessor.keep_alive_if_confirmed(1, 60), sure.then_some(RenewalResult::Renewed), "at {now} ms");
         };
         lessor.set_now_ms(100);
-        lessor.confirm(100, 50);
+        lessor.confirm_leadership(100, 50);
         check(100, false);
         lessor.promote(&Leases::default());
         lessor.renew(1, 60);
-        lessor.set_behind(false);
+        lessor.set_has_unapplied(false);
         check(100, false);
-        lessor.confirm(99, 50);
+        lessor.confirm_leadership(99, 50);
         check(100, false);
-        lessor.confirm(110, 50);
+        lessor.confirm_leadership(110, 50);
         check(120, true);
-        lessor.confirm(105, 50);
+        lessor.confirm_leadership(105, 50);
         check(158, true);
-        lessor.set_behind(true);
+        lessor.set_has_unapplied(true);
         check(158, false);
-        lessor.set_behind(false);
+        lessor.set_has_unapplied(false);
         check(159, true);
         check(160, false);
-        lessor.confirm(160, 50);
+        lessor.confirm_leadership(160, 50);
         lessor.invalidate_confirmations();
-        lessor.confirm(160, 50);
+        lessor.confirm_leadership(160, 50);
         check(160, false);
-        lessor.confirm(161, 50);
+        lessor.confirm_leadership(161, 50);
         check(170, true);
         lessor.disable_confirmation_reuse();
-        lessor.confirm(180, 50);
+        lessor.confirm_leadership(180, 50);
         check(180, false);
         lessor.demote();
         check(180, false);

@@ -1,9 +1,9 @@
 //! The `kube-store` binary.
 
 use clap::{CommandFactory as _, Parser};
-use daemon::flags::Validatable;
+use daemon::flags::WithValidateOnly;
 use nix::sys::stat::Mode;
-use store::config::{Command, Flags, check_environment, unrecognized, with_environment};
+use store::config::{Command, Flags, check_environment, unrecognized_variables, with_environment};
 
 // Requests are allocated by the runtime's threads and freed by the Raft thread, a pattern at which glibc's allocator is
 // slow. See docs/design/build.md.
@@ -18,8 +18,8 @@ fn main() -> anyhow::Result<()> {
     nix::sys::stat::umask(Mode::S_IRWXG | Mode::S_IRWXO);
     let variable = |name: &str| std::env::var_os(name);
     let (line, used) = with_environment(std::env::args_os(), variable);
-    let Validatable { line: flags, validate_only, .. } =
-        Validatable::<Flags>::parse_from(daemon::empty_flags::remove_invalid(&Flags::command(), line));
+    let WithValidateOnly { line: flags, validate_only, .. } =
+        WithValidateOnly::<Flags>::parse_from(daemon::empty_flags::remove_invalid(&Flags::command(), line));
     let (command, log) = (flags.command.clone(), flags.log.clone());
     if flags.config_file.is_none() {
         check_environment(variable)?;
@@ -30,7 +30,7 @@ fn main() -> anyhow::Result<()> {
     if !used.is_empty() {
         tracing::info!(target: "store::config", variables = used.join(" "), "read flags from environment variables");
     }
-    let unknown = unrecognized(std::env::vars_os().filter_map(|(name, _)| name.into_string().ok()));
+    let unknown = unrecognized_variables(std::env::vars_os().filter_map(|(name, _)| name.into_string().ok()));
     if !unknown.is_empty() {
         tracing::warn!(target: "store::config", variables = unknown.join(" "), "unrecognized environment variables");
     }

@@ -14,13 +14,13 @@ use crate::state::State;
 const MAX_LEARNERS: usize = 1;
 
 /// Derives an ID from a hash of `parts`. It is never zero, which Raft uses for "no member".
-pub fn id(parts: &[&[u8]]) -> u64 {
+pub fn derive_id(parts: &[&[u8]]) -> u64 {
     let hash = Sha256::digest(parts.concat());
     let first = hash.first_chunk().expect("a hash has 32 bytes");
     u64::from_be_bytes(*first).max(1)
 }
 
-fn steps(change: &MemberChange) -> impl Iterator<Item = &MemberChange> {
+fn change_steps(change: &MemberChange) -> impl Iterator<Item = &MemberChange> {
     std::iter::once(change).chain(&change.and)
 }
 
@@ -36,11 +36,11 @@ pub fn conf_change(change: &MemberChange) -> ConfChange {
         };
         conf_change::Single { change_type: change_type.into(), node_id: step.member.as_ref().map_or(0, |m| m.id) }
     };
-    ConfChange { changes: steps(change).map(single).collect(), ..ConfChange::default() }
+    ConfChange { changes: change_steps(change).map(single).collect(), ..ConfChange::default() }
 }
 
-pub fn removes(change: &MemberChange, id: u64) -> bool {
-    steps(change).any(|step| step.kind() == Kind::Remove && step.member.as_ref().is_some_and(|m| m.id == id))
+pub fn removes_member(change: &MemberChange, id: u64) -> bool {
+    change_steps(change).any(|step| step.kind() == Kind::Remove && step.member.as_ref().is_some_and(|m| m.id == id))
 }
 
 /// Converts a configuration change to raft-rs's type.
@@ -59,7 +59,7 @@ pub fn check(state: &State, change: &MemberChange) -> Result<(), RequestError> {
         return check_step(state, change);
     }
     let mut then = State { members: state.members.clone(), removed: state.removed.clone(), ..State::default() };
-    for step in steps(change) {
+    for step in change_steps(change) {
         check_step(&then, step)?;
         apply_step(&mut then, step);
     }
@@ -94,7 +94,7 @@ fn check_step(state: &State, change: &MemberChange) -> Result<(), RequestError> 
 
 /// Applies a change that has passed [`check`].
 pub fn apply(state: &mut State, change: &MemberChange) {
-    steps(change).for_each(|step| apply_step(state, step));
+    change_steps(change).for_each(|step| apply_step(state, step));
 }
 
 fn apply_step(state: &mut State, change: &MemberChange) {
@@ -116,7 +116,7 @@ fn apply_step(state: &mut State, change: &MemberChange) {
 
 /// Fails if a change would leave the cluster without a quorum of started members. A member has started once it has
 /// published its name.
-pub fn keeps_quorum(state: &State, change: &MemberChange) -> Result<(), RequestError> {
+pub fn check_quorum_kept(state: &State, change: &MemberChange) -> Result<(), RequestError> {
     let id = change.member.as_ref().map_or(0, |m| m.id);
     let voters = state.members.values().filter(|m| !m.is_learner && (change.kind() != Kind::Remove || m.id != id));
     let (all, started) = voters.fold((0, 0), |(all, started), m| (all + 1, started + usize::from(!m.name.is_empty())));
@@ -189,13 +189,13 @@ mod tests {
         check(remove(2), add(2, false), Err(RequestError::MemberExists));
         check(change(Kind::Promote, member(3, true, true)), remove(1), Ok(()));
         check(remove(1), remove(2), Err(RequestError::NotEnoughStarted));
-        assert!(removes(&MemberChange { and: vec![remove(2)], ..add(4, false) }, 2));
+        assert!(removes_member(&MemberChange { and: vec![remove(2)], ..add(4, false) }, 2));
     }
 
     #[test]
     fn a_change_must_keep_a_quorum_of_started_members() {
         let check = |members: &[(u64, bool, bool)], kind, of: pb::Member, ok: bool| {
-            assert_eq!(keeps_quorum(&state(members), &change(kind, of)).is_ok(), ok, "{members:?} {kind:?}");
+            assert_eq!(check_quorum_kept(&state(members), &change(kind, of)).is_ok(), ok, "{members:?} {kind:?}");
         };
         let up = |id| (id, true, false);
         let down = |id| (id, false, false);

@@ -20,15 +20,15 @@ use crate::state::Outcome;
 
 /// A histogram of durations in seconds, with etcd's buckets from 1 ms to 8 s.
 #[derive(Debug)]
-pub struct Durations(pub Histogram);
+pub struct DurationHistogram(pub Histogram);
 
-impl Default for Durations {
-    fn default() -> Durations {
-        Durations(Histogram::new(exponential_buckets(0.001, 2.0, 14)))
+impl Default for DurationHistogram {
+    fn default() -> DurationHistogram {
+        DurationHistogram(Histogram::new(exponential_buckets(0.001, 2.0, 14)))
     }
 }
 
-impl Durations {
+impl DurationHistogram {
     pub fn observe(&self, took: Duration) {
         self.0.observe(took.as_secs_f64());
     }
@@ -37,19 +37,19 @@ impl Durations {
 /// Metrics that are updated as events occur. The others are computed from the state at each scrape.
 #[derive(Debug, Default)]
 pub struct Metrics {
-    pub wal_syncs: Durations,
+    pub wal_syncs: DurationHistogram,
     /// The operations in progress on the WAL's disk and on the checkpoint's disk.
     pub log_disk: DiskOperation,
     pub checkpoint_disk: DiskOperation,
-    pub checkpoints: Durations,
+    pub checkpoints: DurationHistogram,
     pub calls: GrpcMetrics,
     pub peers: PeerTraffic,
-    pub hashes: Durations,
-    pub revision_hashes: Durations,
-    pub defragmentations: Durations,
+    pub hashes: DurationHistogram,
+    pub revision_hashes: DurationHistogram,
+    pub defragmentations: DurationHistogram,
     /// Set until the checkpoint thread takes up a Defragment request.
     pub defragmentation_pending: AtomicBool,
-    pub snapshots: Durations,
+    pub snapshots: DurationHistogram,
     pub promotions: Counter,
     /// The number of snapshots from the leader that are being written to disk.
     pub snapshots_installing: AtomicU64,

@@ -39,7 +39,7 @@ pub fn register(registry: &mut Registry, shared: Arc<SharedState>, quota_bytes: 
     for (name, help, counter) in counters(&metrics) {
         registry.register(name, help, counter.clone());
     }
-    registry.register_collector(Box::new(Scrape { shared, quota_bytes }));
+    registry.register_collector(Box::new(ScrapeCollector { shared, quota_bytes }));
 }
 
 /// Returns the counters. Their names omit `_total`, which the encoder appends.
@@ -72,12 +72,12 @@ fn counters(metrics: &Metrics) -> [(&'static str, &'static str, &Counter); 15] {
     ]
 }
 
-struct Scrape {
+struct ScrapeCollector {
     shared: Arc<SharedState>,
     quota_bytes: u64,
 }
 
-impl std::fmt::Debug for Scrape {
+impl std::fmt::Debug for ScrapeCollector {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("Scrape").finish_non_exhaustive()
     }
@@ -86,8 +86,8 @@ impl std::fmt::Debug for Scrape {
 /// The name, help text and value of a gauge that is computed from the state.
 type Gauge = (&'static str, &'static str, i64);
 
-impl Scrape {
-    fn raft(&self) -> Vec<Gauge> {
+impl ScrapeCollector {
+    fn raft_gauges(&self) -> Vec<Gauge> {
         let status = &self.shared.status;
         vec![
             ("etcd_server_has_leader", "Whether or not a leader exists", i64::from(status.leader() != 0)),
@@ -129,7 +129,7 @@ impl Scrape {
     }
 
     /// Counters that etcd names without `_total`.
-    fn bare_counters(&self) -> [(&'static str, &'static str, &Counter); 3] {
+    fn unsuffixed_counters(&self) -> [(&'static str, &'static str, &Counter); 3] {
         let metrics = &self.shared.metrics;
         [
             (
@@ -147,7 +147,7 @@ impl Scrape {
     }
 
     /// Returns the info metrics, as name, help text, label and label value.
-    fn labels(&self) -> [(&'static str, &'static str, &'static str, String); 3] {
+    fn info_metrics(&self) -> [(&'static str, &'static str, &'static str, String); 3] {
         let cluster = CLUSTER_VERSION.rsplit_once('.').map_or(CLUSTER_VERSION, |(minor, _)| minor);
         [
             (
@@ -171,7 +171,7 @@ impl Scrape {
         ]
     }
 
-    fn mvcc(&self) -> Vec<Gauge> {
+    fn mvcc_gauges(&self) -> Vec<Gauge> {
         let state = self.shared.state.read();
         let kv = &state.kv;
         let compacted = convert::compact_revision(kv.compacted());
@@ -203,13 +203,13 @@ impl Scrape {
     }
 }
 
-impl Collector for Scrape {
+impl Collector for ScrapeCollector {
     fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> Result<(), std::fmt::Error> {
-        for (name, help, value) in self.raft().into_iter().chain(self.mvcc()) {
+        for (name, help, value) in self.raft_gauges().into_iter().chain(self.mvcc_gauges()) {
             let gauge = ConstGauge::new(value);
             gauge.encode(encoder.encode_descriptor(name, help, None, gauge.metric_type())?)?;
         }
-        for (name, help, counter) in self.bare_counters() {
+        for (name, help, counter) in self.unsuffixed_counters() {
             // Encode it as a gauge, so that the name gets no `_total` suffix.
             let sample = ConstGauge::new(signed(counter.get()));
             sample.encode(encoder.encode_descriptor(name, help, None, counter.metric_type())?)?;
@@ -218,7 +218,7 @@ impl Collector for Scrape {
         let help = "The number of leader changes seen";
         let kind = changes.metric_type();
         changes.encode(encoder.encode_descriptor("etcd_server_leader_changes_seen", help, None, kind)?)?;
-        for (name, help, label, value) in self.labels() {
+        for (name, help, label, value) in self.info_metrics() {
             let kind = prometheus_client::metrics::MetricType::Gauge;
             let mut fact = encoder.encode_descriptor(name, help, None, kind)?;
             ConstGauge::new(1_i64).encode(fact.encode_family(&[(label, value)])?)?;

@@ -27,7 +27,7 @@ use crate::error::RequestError;
 use crate::wake_flag::WakeFlag;
 
 /// The most rounds per poll. Reading, writing and flushing take one round each.
-const MAX_ROUNDS: usize = 4;
+const MAX_POLL_ROUNDS: usize = 4;
 
 type Call = BoxFuture<'static, ()>;
 
@@ -82,16 +82,16 @@ impl ConnectionTask {
     fn poll<F: Future>(&mut self, mut connection: Pin<&mut F>, cx: &mut Context<'_>) -> Poll<F::Output> {
         self.wakes.iter().for_each(WakeFlag::stop_forwarding);
         let [of_connection, of_calls] = &self.wakes;
-        for _ in 0..MAX_ROUNDS {
+        for _ in 0..MAX_POLL_ROUNDS {
             let before = self.calls.len();
-            if of_connection.take() {
+            if of_connection.take_woken() {
                 let polled = connection.as_mut().poll(&mut of_connection.context());
                 self.calls.extend(self.accepted.0.lock().drain(..));
                 if polled.is_ready() {
                     return polled;
                 }
             }
-            if of_calls.take() || self.calls.len() > before {
+            if of_calls.take_woken() || self.calls.len() > before {
                 // Tokio's cooperative budget is sized for a single call. The work here is bounded by the data already
                 // read and the room to write, and neither grows until the connection is polled again.
                 let _ = unconstrained(self.calls.by_ref().collect::<()>()).poll_unpin(&mut of_calls.context());
@@ -123,8 +123,8 @@ mod tests {
 
     /// Returns the result of a poll, and whether the task was woken since the previous one.
     fn poll<F: Future>(task: &WakeFlag, running: Pin<&mut F>) -> (Poll<F::Output>, bool) {
-        task.take();
-        (running.poll(&mut task.context()), task.take())
+        task.take_woken();
+        (running.poll(&mut task.context()), task.take_woken())
     }
 
     #[test]
@@ -141,7 +141,7 @@ mod tests {
         let mut running = pin!(executor.clone().run(call(&executor, applied)));
         assert_eq!(poll(&task, running.as_mut()), (Poll::Pending, false));
         apply.send(7).expect("it waits");
-        assert!(task.take());
+        assert!(task.take_woken());
         assert_eq!(poll(&task, running), (Poll::Ready(Ok(Ok(7))), false));
     }
 

@@ -16,7 +16,7 @@ const RETRY_DELAY: Duration = Duration::from_millis(200);
 
 /// Returns the Unix time in microseconds, which grows faster than any store writes. If the clock is behind, a random
 /// bump makes it unlikely that two runs overlap.
-fn target(revision: i64, now: SystemTime, random_bump: i64) -> i64 {
+fn target_revision(revision: i64, now: SystemTime, random_bump: i64) -> i64 {
     let elapsed = now.duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
     i64::try_from(elapsed.as_micros()).ok().filter(|micros| *micros > revision).unwrap_or(revision + random_bump)
 }
@@ -25,7 +25,7 @@ fn target(revision: i64, now: SystemTime, random_bump: i64) -> i64 {
 pub async fn run(context: &Context) -> Result<()> {
     loop {
         let current = context.shared.state.read().kv.revision();
-        let revision = target(current, SystemTime::now(), rand::random_range(RANDOM_BUMP));
+        let revision = target_revision(current, SystemTime::now(), rand::random_range(RANDOM_BUMP));
         match context.node.propose(Principal::Member.attach_to(Op::BumpRevision(revision))).await {
             Ok(_) => {
                 tracing::info!(from = current, to = revision, "bumped the revision and compacted all history");
@@ -45,7 +45,10 @@ mod tests {
     #[test]
     fn the_revision_follows_the_clock_unless_that_is_behind() {
         let (epoch, second) = (SystemTime::UNIX_EPOCH, Duration::from_secs(1));
-        assert_eq!(target(500, epoch + second, 7), 1_000_000);
-        assert_eq!([epoch + second, epoch, epoch - second].map(|now| target(1_000_000, now, 7)), [1_000_007; 3]);
+        assert_eq!(target_revision(500, epoch + second, 7), 1_000_000);
+        assert_eq!(
+            [epoch + second, epoch, epoch - second].map(|now| target_revision(1_000_000, now, 7)),
+            [1_000_007; 3]
+        );
     }
 }

@@ -23,7 +23,7 @@ use crate::pb::kvraft::command::Op;
 use crate::peer::{self, Connector, Identity, JoiningMember, Peers};
 use crate::publish::publish;
 use crate::raft_node::{self, Handle, RaftThread, Transport as _};
-use crate::server::{self, CommonNameUse, ConnectionOptions, Listener, PEER_CONNECTIONS};
+use crate::server::{self, CommonNameUse, ConnectionOptions, Listener, MAX_PEER_CONNECTIONS};
 use crate::service::{self, Context};
 use crate::shared::SharedState;
 use crate::{
@@ -36,8 +36,8 @@ const PEER_DRAIN_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// Runs until `stop` is cancelled or the node fails.
 pub async fn run(config: Config, stop: CancellationToken) -> Result<()> {
-    let client_tls = tls(config.tls.as_ref(), &config.tls_policy, &["h2", "http/1.1"])?;
-    let peer_tls = tls(config.peer_tls.as_ref(), &config.tls_policy, &["h2"])?;
+    let client_tls = server_tls_config(config.tls.as_ref(), &config.tls_policy, &["h2", "http/1.1"])?;
+    let peer_tls = server_tls_config(config.peer_tls.as_ref(), &config.tls_policy, &["h2"])?;
     let connector = Connector::new(peer_client_tls(config.peer_tls.as_ref(), &config.tls_policy)?, &config);
     let locks = data_dir::lock(&config)?;
     // Bind the ports first, so that a member that cannot use its addresses creates no data for them.
@@ -56,8 +56,8 @@ pub async fn run(config: Config, stop: CancellationToken) -> Result<()> {
     let reserves = [config.wal_dir.clone(), config.data_dir.join("member/checkpoint")];
     let shared =
         SharedState::new(opened.member_id, opened.state, Authenticator::new(config.tokens.clone(), config.bcrypt_cost));
-    let shared = Arc::new(SharedState { reserves: disk_reserve::Reserves::new(&reserves), ..shared });
-    let health = http_endpoints::pages(&shared, config.quota_bytes);
+    let shared = Arc::new(SharedState { reserves: disk_reserve::DiskReserveMonitor::new(&reserves), ..shared });
+    let health = http_endpoints::build_endpoints(&shared, config.quota_bytes);
     let drain = CancellationToken::new();
     for Listener { listener, tls, .. } in metrics_port {
         tokio::spawn(health::serve(listener, tls, health.clone(), drain.clone()));
@@ -85,7 +85,7 @@ pub async fn run(config: Config, stop: CancellationToken) -> Result<()> {
             max_unsaved_bytes: raft_node::MAX_UNSAVED_BYTES,
             max_waiting_bytes: raft_node::MAX_WAITING_BYTES,
             max_applied_bytes: raft_node::MAX_APPLIED_BYTES,
-            retention: raft_node::Retention::of(config.catchup_entries),
+            retention: raft_node::Retention::from_catchup_entries(config.catchup_entries),
         },
         tick: config.tick,
         shared: shared.clone(),
@@ -112,7 +112,7 @@ pub async fn run(config: Config, stop: CancellationToken) -> Result<()> {
     let stop_peer_server = CancellationToken::new();
     let routes = service::peer_routes(identity, &context, peer_inputs, stop_peer_server.clone());
     let limits =
-        (PEER_CONNECTIONS, ConnectionOptions { drain_timeout: PEER_DRAIN_TIMEOUT, ..ConnectionOptions::default() });
+        (MAX_PEER_CONNECTIONS, ConnectionOptions { drain_timeout: PEER_DRAIN_TIMEOUT, ..ConnectionOptions::default() });
     let peer_server =
         peer_runtime.spawn(server::serve(peer_port, routes, Traffic::default(), limits, stop_peer_server.clone()));
     let served = serve(&config, &context, clients, &stop, &failed).await;
@@ -198,7 +198,7 @@ async fn serve(
     background.spawn(expire_leases(context.shared.clone(), context.node.clone()));
     let drain = context.drain.clone();
     let traffic = context.shared.metrics.clients.clone();
-    let limits = (server::client_connections(), config.connection_options);
+    let limits = (server::client_connection_limit(), config.connection_options);
     let serving = server::serve(clients, service::routes(context), traffic, limits, drain.clone());
     tokio::pin!(serving);
     daemon::notify::ready();
@@ -224,10 +224,10 @@ async fn serve(
 /// because another leader may have renewed the lease.
 async fn expire_leases(shared: Arc<SharedState>, node: Handle) {
     loop {
-        shared.lessor.expired().await;
+        shared.lessor.wait_for_expired().await;
         // Read the term before the leases. If a new term begins in between, the proposals are rejected and retried.
         let term = shared.status.term();
-        let ids = shared.lessor.expired().await;
+        let ids = shared.lessor.wait_for_expired().await;
         // Propose concurrently, so that the revocations share WAL syncs.
         let revoked = join_all(ids.into_iter().map(|id| revoke_lease(&shared, &node, term, id))).await;
         if let Some(error) = revoked.into_iter().find_map(Result::err) {
@@ -250,7 +250,7 @@ async fn revoke_lease(shared: &SharedState, node: &Handle, term: u64, id: i64) -
     }
 }
 
-fn tls(tls: Option<&Tls>, policy: &Policy, alpn: &[&str]) -> Result<Option<Arc<ServerConfig>>> {
+fn server_tls_config(tls: Option<&Tls>, policy: &Policy, alpn: &[&str]) -> Result<Option<Arc<ServerConfig>>> {
     let Some(tls) = tls else {
         return Ok(None);
     };
@@ -260,7 +260,7 @@ fn tls(tls: Option<&Tls>, policy: &Policy, alpn: &[&str]) -> Result<Option<Arc<S
         (Some(ca), None) => ClientAuth::Required(ca),
         (None, _) => ClientAuth::None,
     };
-    let server = daemon::tls::server_config_under(policy, cert, clients, alpn)?;
+    let server = daemon::tls::server_config_with_policy(policy, cert, clients, alpn)?;
     Ok(Some(Arc::new(server)))
 }
 
@@ -271,7 +271,7 @@ fn peer_client_tls(tls: Option<&Tls>, policy: &Policy) -> Result<Option<Arc<Clie
     };
     let ca = tls.ca.as_ref().context("--peer-trusted-ca-file is missing")?;
     let identity = ReloadingCert::load(&tls.cert, &tls.key)?;
-    let mut client = daemon::tls::client_config_under(policy, ca, Some(identity))?;
+    let mut client = daemon::tls::client_config_with_policy(policy, ca, Some(identity))?;
     client.alpn_protocols = vec![b"h2".to_vec()];
     Ok(Some(Arc::new(client)))
 }

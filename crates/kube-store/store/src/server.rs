@@ -40,7 +40,7 @@ const MAX_CONNECTIONS: usize = 16_384;
 /// scrapes.
 const RESERVED_FILES: u64 = 150;
 /// The connection limit of the peer port, which is more than any cluster needs.
-pub const PEER_CONNECTIONS: usize = 48;
+pub const MAX_PEER_CONNECTIONS: usize = 48;
 const MIN_CONNECTIONS: u64 = 16;
 /// A connection that has not finished its handshake within this time is closed.
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
@@ -53,7 +53,7 @@ const STREAM_WINDOW_BYTES: u32 = 2 << 20;
 const CONNECTION_WINDOW_BYTES: u32 = 32 << 20;
 const MAX_FRAME_BYTES: u32 = 64 << 10;
 /// Counts connections on all ports, to assign their IDs.
-static CONNECTIONS: AtomicU64 = AtomicU64::new(0);
+static CONNECTION_COUNTER: AtomicU64 = AtomicU64::new(0);
 /// The most streams that a client may reset before they are accepted. A connection with more is closed. It is high
 /// because a store that was briefly stalled sees all canceled requests at once.
 const MAX_RESET_STREAMS: usize = 16_384;
@@ -114,7 +114,7 @@ pub trait Routes: Send + Sync + 'static {
 fn translate_size_error(response: http::Response<Body>) -> http::Response<Body> {
     let headers = response.headers();
     if headers.get(Status::GRPC_STATUS).is_some_and(|code| code == OUT_OF_RANGE)
-        && let Some(status) = Status::from_header_map(headers).and_then(|status| too_large(&status))
+        && let Some(status) = Status::from_header_map(headers).and_then(|status| oversized_message_status(&status))
     {
         return status.into_http();
     }
@@ -122,13 +122,13 @@ fn translate_size_error(response: http::Response<Body>) -> http::Response<Body> 
 }
 
 /// Returns grpc-go's status if `status` is tonic's error for an oversized message.
-pub fn too_large(status: &Status) -> Option<Status> {
+pub fn oversized_message_status(status: &Status) -> Option<Status> {
     let lengths = status.message().strip_prefix("Error, decoded message length too large: found ")?;
     let (found, limit) = lengths.strip_suffix(" bytes")?.split_once(" bytes, the limit is: ")?;
-    Some(larger_than(found, limit))
+    Some(message_size_error(found, limit))
 }
 
-pub fn larger_than(found: impl Display, limit: impl Display) -> Status {
+pub fn message_size_error(found: impl Display, limit: impl Display) -> Status {
     Status::resource_exhausted(format!("grpc: received message larger than max ({found} vs. {limit})"))
 }
 
@@ -174,7 +174,7 @@ fn raise_file_limit() -> u64 {
 }
 
 /// Raises the limit of open files, and returns the number of client connections that it allows.
-pub fn client_connections() -> usize {
+pub fn client_connection_limit() -> usize {
     max_connections(raise_file_limit())
 }
 
@@ -234,7 +234,7 @@ async fn accept(
 /// Serves requests on a connection until either side closes it.
 async fn serve_connection(Connection { io, name }: Connection, routes: Arc<impl Routes>, server: Server) {
     let Server { connection_options, drain, .. } = server;
-    let id = ConnectionId(CONNECTIONS.fetch_add(1, Ordering::Relaxed));
+    let id = ConnectionId(CONNECTION_COUNTER.fetch_add(1, Ordering::Relaxed));
     let service = service_fn(move |mut request: http::Request<Incoming>| {
         if let Some(name) = &name {
             request.extensions_mut().insert(name.clone());
@@ -342,10 +342,13 @@ mod tests {
     #[test]
     fn an_oversized_message_gets_grpc_gos_error() {
         let tonics = "Error, decoded message length too large: found 2097160 bytes, the limit is: 2097152 bytes";
-        let told = too_large(&Status::out_of_range(tonics)).expect("known words");
+        let told = oversized_message_status(&Status::out_of_range(tonics)).expect("known words");
         assert_eq!(told.code(), tonic::Code::ResourceExhausted);
         assert_eq!(told.message(), "grpc: received message larger than max (2097160 vs. 2097152)");
-        assert!(too_large(&Status::out_of_range("etcdserver: mvcc: required revision has been compacted")).is_none());
+        assert!(
+            oversized_message_status(&Status::out_of_range("etcdserver: mvcc: required revision has been compacted"))
+                .is_none()
+        );
     }
 
     /// Never answers.

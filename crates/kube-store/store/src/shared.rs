@@ -8,9 +8,9 @@ use raft::{Raft, Storage};
 use tokio::sync::watch;
 
 use crate::authenticator::Authenticator;
-use crate::disk_reserve::Reserves;
+use crate::disk_reserve::DiskReserveMonitor;
 use crate::error::RequestError;
-use crate::lessor::{Lessor, Renewal};
+use crate::lessor::{Lessor, RenewalResult};
 use crate::metrics::Metrics;
 use crate::pb::etcdserverpb as pb;
 use crate::state::State;
@@ -25,7 +25,7 @@ pub struct SharedState {
     pub authenticator: Authenticator,
     pub status: Status,
     pub metrics: Arc<Metrics>,
-    pub reserves: Reserves,
+    pub reserves: DiskReserveMonitor,
     /// Whether there has been no leader for so long that streams which require one must fail.
     pub leaderless: watch::Sender<bool>,
 }
@@ -41,7 +41,7 @@ impl SharedState {
             lessor: Lessor::default(),
             status: Status::default(),
             metrics: Arc::default(),
-            reserves: Reserves::default(),
+            reserves: DiskReserveMonitor::default(),
             leaderless: watch::Sender::default(),
             state: RwLock::new(state),
         }
@@ -78,7 +78,7 @@ impl SharedState {
     pub fn renew_if_confirmed(&self, id: i64) -> Option<Result<i64, RequestError>> {
         let state = self.state.read();
         let ttl = state.kv.leases().get(id)?.ttl_seconds;
-        self.lessor.keep_alive_if_confirmed(id, ttl).map(|kept| renewal(kept, ttl))
+        self.lessor.keep_alive_if_confirmed(id, ttl).map(|kept| renewal_to_ttl(kept, ttl))
     }
 
     /// Renews a lease and returns its TTL, or 0 if it does not exist. The caller must have completed a ReadIndex
@@ -88,15 +88,15 @@ impl SharedState {
         if ttl == 0 {
             return Ok(0);
         }
-        renewal(self.lessor.keep_alive(id, ttl), ttl)
+        renewal_to_ttl(self.lessor.keep_alive(id, ttl), ttl)
     }
 }
 
-fn renewal(kept: Renewal, ttl: i64) -> Result<i64, RequestError> {
+fn renewal_to_ttl(kept: RenewalResult, ttl: i64) -> Result<i64, RequestError> {
     match kept {
-        Renewal::Renewed => Ok(ttl),
-        Renewal::Expired => Err(RequestError::TimedOut),
-        Renewal::NotLeader => Err(RequestError::NotLeader),
+        RenewalResult::Renewed => Ok(ttl),
+        RenewalResult::Expired => Err(RequestError::TimedOut),
+        RenewalResult::NotLeader => Err(RequestError::NotLeader),
     }
 }
 

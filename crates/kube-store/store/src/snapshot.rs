@@ -10,7 +10,7 @@
 
 use anyhow::{Context, Result, ensure};
 use bytes::{Buf, Bytes, BytesMut};
-use mvcc::{KeyValue, Record, Revision};
+use mvcc::{KeyValue, Revision, StoredVersion};
 use prost::Message;
 use sha2::{Digest, Sha256};
 
@@ -23,28 +23,28 @@ const CHUNK_BYTES: usize = 32 << 10;
 
 /// Encodes a snapshot in chunks. It holds the records, but never the whole encoding.
 pub struct Writer {
-    records: std::vec::IntoIter<(Revision, Record)>,
+    records: std::vec::IntoIter<(Revision, StoredVersion)>,
     buf: BytesMut,
     hasher: Sha256,
     ended: bool,
 }
 
-fn record((at, kv): &(Revision, Record)) -> kvraft::Record {
+fn record_to_wire((at, kv): &(Revision, StoredVersion)) -> kvraft::Record {
     kvraft::Record { main: at.main, sub: at.sub, kv: Some(convert::key_value(&kv.load())) }
 }
 
 impl Writer {
     /// `head`, from [`State::checkpoint_header`], and `records` must be of the same revision.
-    pub fn new(head: &kvraft::Head, records: Vec<(Revision, Record)>) -> Writer {
+    pub fn new(head: &kvraft::Head, records: Vec<(Revision, StoredVersion)>) -> Writer {
         let mut buf = BytesMut::new();
         head.encode_length_delimited(&mut buf).expect("a growing buffer has room");
         Writer { records: records.into_iter(), buf, hasher: Sha256::new(), ended: false }
     }
 
-    fn fill(&mut self) {
+    fn fill_chunk(&mut self) {
         while self.buf.len() < CHUNK_BYTES && !self.ended {
             if let Some(next) = self.records.next() {
-                record(&next).encode_length_delimited(&mut self.buf).expect("a growing buffer has room");
+                record_to_wire(&next).encode_length_delimited(&mut self.buf).expect("a growing buffer has room");
                 continue;
             }
             self.ended = true;
@@ -60,7 +60,7 @@ impl Iterator for Writer {
     type Item = Bytes;
 
     fn next(&mut self) -> Option<Bytes> {
-        self.fill();
+        self.fill_chunk();
         let piece = self.buf.split().freeze();
         if !self.ended {
             self.hasher.update(&piece);
@@ -81,9 +81,9 @@ pub struct Reader {
 }
 
 impl Reader {
-    pub fn take(&mut self, piece: &[u8]) -> Result<()> {
+    pub fn push_chunk(&mut self, piece: &[u8]) -> Result<()> {
         self.buf.extend_from_slice(piece);
-        while !self.ended && self.message()? {}
+        while !self.ended && self.decode_message()? {}
         Ok(())
     }
 
@@ -96,7 +96,7 @@ impl Reader {
 
     /// Decodes one message if it is complete and followed by at least the checksum's length, so that the checksum is
     /// never read as a message.
-    fn message(&mut self) -> Result<bool> {
+    fn decode_message(&mut self) -> Result<bool> {
         let mut ahead = &self.buf[..];
         if ahead.len() < HASH_BYTES {
             return Ok(false);
@@ -146,10 +146,10 @@ mod tests {
             let put = mvcc::Put { value: Bytes::from(vec![1; 200]), key, ..mvcc::Put::default() };
             state.kv.put(put).expect("a plain put");
         }
-        let file: Vec<u8> = Writer::new(&state.head(), state.kv.snapshot()).flatten().collect();
+        let file: Vec<u8> = Writer::new(&state.checkpoint_header(), state.kv.snapshot()).flatten().collect();
         let read = |file: &[u8]| {
             let mut reader = Reader::default();
-            file.chunks(777).try_for_each(|piece| reader.take(piece))?;
+            file.chunks(777).try_for_each(|piece| reader.push_chunk(piece))?;
             reader.finish()
         };
         let restored = read(&file).expect("intact");

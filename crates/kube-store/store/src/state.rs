@@ -9,7 +9,7 @@ use mvcc::{KeyValue, Revision};
 use raft::prelude::ConfState;
 use raftlog::EntryId;
 
-use crate::auth::{self, Effect, Principal};
+use crate::auth::{self, AuthEffect, Principal};
 use crate::convert;
 use crate::error::RequestError;
 use crate::pb::etcdserverpb as pb;
@@ -49,7 +49,7 @@ pub enum Outcome {
     LeaseRevoke(pb::LeaseRevokeResponse),
     Alarm(pb::AlarmResponse),
     Published,
-    Auth(Effect),
+    Auth(AuthEffect),
     Members(Vec<pb::Member>),
 }
 
@@ -100,22 +100,22 @@ impl State {
         self.check_space(&op)?;
         self.authorize(&principal, &op)?;
         Ok(match op {
-            Op::Put(r) => Outcome::Put(convert::put_response(&self.kv.put(convert::put(detach_put(r)))?)),
+            Op::Put(r) => Outcome::Put(convert::put_response(&self.kv.put(convert::put(copy_put_buffers(r)))?)),
             Op::DeleteRange(r) => {
                 Outcome::DeleteRange(convert::delete_response(&self.kv.delete_range(&convert::delete(r))))
             }
-            Op::Txn(r) => Outcome::Txn(convert::txn_response(&self.kv.txn(convert::txn(detach_txn(r))?)?)),
+            Op::Txn(r) => Outcome::Txn(convert::txn_response(&self.kv.txn(convert::txn(copy_txn_buffers(r))?)?)),
             Op::Compaction(r) => self.compact(&r)?,
             Op::BumpRevision(revision) => {
-                self.kv.bump(revision)?;
+                self.kv.bump_revision(revision)?;
                 Outcome::Compaction(pb::CompactionResponse { header: self.header() })
             }
-            Op::LeaseGrant(r) => self.grant(&r)?,
+            Op::LeaseGrant(r) => self.grant_lease(&r)?,
             Op::LeaseRevoke(r) => {
-                self.kv.revoke(r.id)?;
+                self.kv.revoke_lease(r.id)?;
                 Outcome::LeaseRevoke(pb::LeaseRevokeResponse { header: self.header() })
             }
-            Op::Alarm(r) => Outcome::Alarm(self.alarm(&r)),
+            Op::Alarm(r) => Outcome::Alarm(self.apply_alarm(&r)),
             Op::Publish(member) => {
                 if let Some(known) = self.members.get_mut(&member.id) {
                     known.name = member.name;
@@ -157,7 +157,7 @@ impl State {
         }
         match op {
             Op::Put(_) | Op::LeaseGrant(_) => Err(RequestError::NoSpace),
-            Op::Txn(r) if put_bytes(r) > 0 => Err(RequestError::NoSpace),
+            Op::Txn(r) if max_put_bytes(r) > 0 => Err(RequestError::NoSpace),
             _ => Ok(()),
         }
     }
@@ -165,24 +165,24 @@ impl State {
     /// Checks that `principal` may run a command. [`State::apply`] does this itself, but it does not apply Raft
     /// configuration changes.
     pub fn authorize(&self, principal: &Principal, op: &Op) -> Result<(), auth::Error> {
-        let guard = self.auth.guard(principal);
+        let guard = self.auth.permission_checker(principal);
         let leases = self.kv.leases();
         match op {
-            Op::Put(r) => guard.put(r, leases),
-            Op::DeleteRange(r) => guard.delete(r),
-            Op::Txn(r) => guard.txn(r, leases),
-            Op::LeaseGrant(_) => guard.authenticated(),
-            Op::LeaseRevoke(r) => guard.write_attached(leases.get(r.id)),
+            Op::Put(r) => guard.check_put(r, leases),
+            Op::DeleteRange(r) => guard.check_delete(r),
+            Op::Txn(r) => guard.check_txn(r, leases),
+            Op::LeaseGrant(_) => guard.require_authenticated(),
+            Op::LeaseRevoke(r) => guard.check_lease_write(leases.get(r.id)),
             // Compactions and alarms affect all users.
-            Op::Compaction(_) | Op::BumpRevision(_) | Op::Alarm(_) => guard.admin(),
-            Op::MemberUpdate(_) | Op::MemberChange(_) => guard.admin(),
-            Op::Auth(change) => change.change.as_ref().map_or(Ok(()), |change| guard.change(change)),
+            Op::Compaction(_) | Op::BumpRevision(_) | Op::Alarm(_) => guard.require_admin(),
+            Op::MemberUpdate(_) | Op::MemberChange(_) => guard.require_admin(),
+            Op::Auth(change) => change.change.as_ref().map_or(Ok(()), |change| guard.check_auth_change(change)),
             // Members publish their own attributes.
             Op::Publish(_) | Op::Attributed(_) => Ok(()),
         }
     }
 
-    fn change_auth(&mut self, change: kvraft::AuthChange) -> Result<Effect, auth::Error> {
+    fn change_auth(&mut self, change: kvraft::AuthChange) -> Result<AuthEffect, auth::Error> {
         let change = change.change.expect("decoding rejects an empty auth change");
         self.auth.apply(change, self.applied.index)
     }
@@ -199,14 +199,14 @@ impl State {
         Ok(Outcome::Compaction(pb::CompactionResponse { header: self.header() }))
     }
 
-    fn grant(&mut self, r: &pb::LeaseGrantRequest) -> Result<Outcome, RequestError> {
+    fn grant_lease(&mut self, r: &pb::LeaseGrantRequest) -> Result<Outcome, RequestError> {
         let ttl = r.ttl.max(MIN_LEASE_TTL_SECONDS);
-        self.kv.grant(r.id, ttl)?;
+        self.kv.grant_lease(r.id, ttl)?;
         let error = String::new();
         Ok(Outcome::LeaseGrant(pb::LeaseGrantResponse { header: self.header(), id: r.id, ttl, error }))
     }
 
-    fn alarm(&mut self, r: &pb::AlarmRequest) -> pb::AlarmResponse {
+    fn apply_alarm(&mut self, r: &pb::AlarmRequest) -> pb::AlarmResponse {
         use pb::alarm_request::AlarmAction;
         let named = (r.member_id, r.alarm);
         let found: Vec<(u64, i32)> = match r.action() {
@@ -229,7 +229,7 @@ impl State {
     }
 
     /// Returns the header of a checkpoint or a snapshot: the whole state except the key-value records.
-    pub fn head(&self) -> kvraft::Head {
+    pub fn checkpoint_header(&self) -> kvraft::Head {
         let leases = self.kv.leases().iter().map(|(id, lease)| kvraft::Lease { id, ttl: lease.ttl_seconds });
         let alarms =
             self.alarms.iter().map(|(member_id, alarm)| pb::AlarmMember { member_id: *member_id, alarm: *alarm });
@@ -248,7 +248,7 @@ impl State {
             alarms: alarms.collect(),
             leases: leases.collect(),
             removed: self.removed.iter().copied().collect(),
-            auth: Some(self.auth.head()),
+            auth: Some(self.auth.to_checkpoint()),
             installed: false,
         }
     }
@@ -259,20 +259,20 @@ impl State {
     ) -> Result<State, mvcc::Error> {
         let leases = head.leases.iter().map(|lease| (lease.id, lease.ttl));
         let kv = mvcc::Store::compressed().restore(head.revision, head.compact_revision, leases, records)?;
-        Ok(State::assemble(head, kv))
+        Ok(State::from_parts(head, kv))
     }
 
     /// Like [`State::restore`], from records that are already compressed.
     pub fn from_records(
         head: kvraft::Head,
-        records: impl IntoIterator<Item = (Revision, mvcc::Record)>,
+        records: impl IntoIterator<Item = (Revision, mvcc::StoredVersion)>,
     ) -> Result<State, mvcc::Error> {
         let leases = head.leases.iter().map(|lease| (lease.id, lease.ttl));
         let kv = mvcc::Store::compressed().restore_records(head.revision, head.compact_revision, leases, records)?;
-        Ok(State::assemble(head, kv))
+        Ok(State::from_parts(head, kv))
     }
 
-    fn assemble(head: kvraft::Head, kv: mvcc::Store) -> State {
+    fn from_parts(head: kvraft::Head, kv: mvcc::Store) -> State {
         State {
             conf: conf_state_of(&head),
             removed: head.removed.iter().copied().collect(),
@@ -287,11 +287,11 @@ impl State {
 }
 
 /// Returns the most bytes that either branch of a transaction can add.
-pub fn put_bytes(r: &pb::TxnRequest) -> usize {
+pub fn max_put_bytes(r: &pb::TxnRequest) -> usize {
     use pb::request_op::Request;
     let bytes = |op: &pb::RequestOp| match &op.request {
         Some(Request::RequestPut(r)) => r.key.len() + r.value.len(),
-        Some(Request::RequestTxn(r)) => put_bytes(r),
+        Some(Request::RequestTxn(r)) => max_put_bytes(r),
         Some(Request::RequestRange(_) | Request::RequestDeleteRange(_)) | None => 0,
     };
     let [success, failure] = [&r.success, &r.failure].map(|ops| ops.iter().map(bytes).sum::<usize>());
@@ -311,22 +311,22 @@ pub fn conf_state_of(head: &kvraft::Head) -> ConfState {
 
 /// Copies a key or value that will be stored. It is a slice of a network buffer or a log entry, which a small key would
 /// otherwise keep alive.
-fn detach(bytes: &mut Bytes) {
+fn copy_from_buffer(bytes: &mut Bytes) {
     *bytes = Bytes::copy_from_slice(bytes);
 }
 
-fn detach_put(mut r: pb::PutRequest) -> pb::PutRequest {
-    detach(&mut r.key);
-    detach(&mut r.value);
+fn copy_put_buffers(mut r: pb::PutRequest) -> pb::PutRequest {
+    copy_from_buffer(&mut r.key);
+    copy_from_buffer(&mut r.value);
     r
 }
 
-fn detach_txn(mut r: pb::TxnRequest) -> pb::TxnRequest {
+fn copy_txn_buffers(mut r: pb::TxnRequest) -> pb::TxnRequest {
     use pb::request_op::Request;
     for op in r.success.iter_mut().chain(&mut r.failure) {
         op.request = op.request.take().map(|request| match request {
-            Request::RequestPut(r) => Request::RequestPut(detach_put(r)),
-            Request::RequestTxn(r) => Request::RequestTxn(detach_txn(r)),
+            Request::RequestPut(r) => Request::RequestPut(copy_put_buffers(r)),
+            Request::RequestTxn(r) => Request::RequestTxn(copy_txn_buffers(r)),
             other => other,
         });
     }
@@ -362,7 +362,7 @@ mod tests {
         };
         let answer = |principal: &dyn Fn(&State) -> Principal| {
             let mut state = secured();
-            state.kv.grant(7, 10).expect("a new lease");
+            state.kv.grant_lease(7, 10).expect("a new lease");
             let put = mvcc::Put { key: "key".into(), lease: 7, ..mvcc::Put::default() };
             state.kv.put(put).expect("a plain put");
             let command = kvraft::Command { op: Some(principal(&state).attach_to(op.clone())) };
@@ -470,7 +470,7 @@ mod tests {
             (Get, 0, kind, &[(2, kind)]),
         ] {
             let asked = pb::AlarmRequest { action: action.into(), member_id, alarm };
-            let found: Vec<_> = state.alarm(&asked).alarms.iter().map(|a| (a.member_id, a.alarm)).collect();
+            let found: Vec<_> = state.apply_alarm(&asked).alarms.iter().map(|a| (a.member_id, a.alarm)).collect();
             assert_eq!(found, expected, "{asked:?}");
         }
     }
@@ -478,9 +478,9 @@ mod tests {
     #[test]
     fn a_head_keeps_users_and_roles() {
         let state = secured();
-        let restored = State::restore(state.head(), []).expect("its own head");
+        let restored = State::restore(state.checkpoint_header(), []).expect("its own head");
         assert_eq!(restored.auth, state.auth);
-        let old = kvraft::Head { auth: None, ..state.head() };
+        let old = kvraft::Head { auth: None, ..state.checkpoint_header() };
         assert_eq!(State::restore(old, []).expect("a head of an older version").auth, auth::Store::default());
     }
 }

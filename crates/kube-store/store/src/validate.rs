@@ -40,8 +40,8 @@ pub fn delete(r: &pb::DeleteRangeRequest) -> Result<(), RequestError> {
 
 pub fn txn(r: &pb::TxnRequest, max_ops: usize) -> Result<(), RequestError> {
     txn_ops(r, max_ops, MAX_TXN_DEPTH)?;
-    written(&r.success)?;
-    written(&r.failure)?;
+    check_duplicate_writes(&r.success)?;
+    check_duplicate_writes(&r.failure)?;
     Ok(())
 }
 
@@ -68,12 +68,12 @@ fn txn_ops(r: &pb::TxnRequest, max_ops: usize, depth: usize) -> Result<(), Reque
 
 /// The keys that a list of operations may put or delete.
 #[derive(Default)]
-struct Written {
+struct WrittenKeys {
     puts: HashSet<Bytes>,
     deletes: Vec<KeyRange>,
 }
 
-impl Written {
+impl WrittenKeys {
     fn deletes(&self, key: &[u8]) -> bool {
         self.deletes.iter().any(|range| range.contains(key))
     }
@@ -81,8 +81,8 @@ impl Written {
 
 /// Rejects a list that could write one key twice, whichever branches its nested transactions take. The two branches of
 /// one transaction may write the same key.
-fn written(ops: &[pb::RequestOp]) -> Result<Written, RequestError> {
-    let mut all = Written::default();
+fn check_duplicate_writes(ops: &[pb::RequestOp]) -> Result<WrittenKeys, RequestError> {
+    let mut all = WrittenKeys::default();
     for op in ops {
         if let Some(Request::RequestDeleteRange(r)) = &op.request {
             match KeyRange::from_wire(r.key.clone(), r.range_end.clone()) {
@@ -95,7 +95,7 @@ fn written(ops: &[pb::RequestOp]) -> Result<Written, RequestError> {
     }
     for op in ops {
         if let Some(Request::RequestTxn(r)) = &op.request {
-            add_nested(&mut all, written(&r.success)?, written(&r.failure)?)?;
+            merge_nested_writes(&mut all, check_duplicate_writes(&r.success)?, check_duplicate_writes(&r.failure)?)?;
         }
     }
     for op in ops {
@@ -108,8 +108,8 @@ fn written(ops: &[pb::RequestOp]) -> Result<Written, RequestError> {
     Ok(all)
 }
 
-fn add_nested(all: &mut Written, success: Written, failure: Written) -> Result<(), RequestError> {
-    let conflicts = |all: &Written, key: &Bytes| all.puts.contains(key) || all.deletes(key);
+fn merge_nested_writes(all: &mut WrittenKeys, success: WrittenKeys, failure: WrittenKeys) -> Result<(), RequestError> {
+    let conflicts = |all: &WrittenKeys, key: &Bytes| all.puts.contains(key) || all.deletes(key);
     let branches = success.puts.union(&failure.puts);
     if branches.clone().any(|key| conflicts(all, key)) {
         return Err(RequestError::DuplicateKey);

@@ -44,7 +44,7 @@ impl WakeFlag {
     }
 
     /// Returns whether there was a wake-up since the last call.
-    pub fn take(&self) -> bool {
+    pub fn take_woken(&self) -> bool {
         self.flag.woken.swap(false, Ordering::AcqRel)
     }
 

@@ -32,14 +32,14 @@ impl Stream {
         Stream { connection, ..Stream::default() }
     }
 
-    pub fn mark(&self, watch: i64, revision: i64) {
-        if self.set_mark(watch, revision) {
+    pub fn mark_unread(&self, watch: i64, revision: i64) {
+        if self.record_unread(watch, revision) {
             self.notify.notify_one();
         }
     }
 
     /// Returns true if the stream had no unread events before, in which case the caller must wake it.
-    fn set_mark(&self, watch: i64, revision: i64) -> bool {
+    fn record_unread(&self, watch: i64, revision: i64) -> bool {
         let mut marked = self.marked.lock();
         let first = marked.is_empty();
         let mark = marked.entry(watch).or_insert(revision);
@@ -47,11 +47,11 @@ impl Stream {
         first
     }
 
-    pub async fn marked(&self) {
+    pub async fn wait_for_unread(&self) {
         self.notify.notified().await;
     }
 
-    pub fn take_marked(&self) -> BTreeMap<i64, i64> {
+    pub fn take_unread(&self) -> BTreeMap<i64, i64> {
         std::mem::take(&mut *self.marked.lock())
     }
 }
@@ -123,23 +123,24 @@ impl WatchHub {
     pub fn publish(&self, transactions: &[Transaction], revision: i64) -> PendingWakeups {
         let registry = self.registry.lock();
         let events = transactions.iter().flat_map(|t| t.events().iter().map(|event| (&event.kv.key, t.revision())));
-        let wakeups = mark(events.flat_map(|(key, at)| registry.watching(key).map(move |watcher| (watcher, at))));
+        let wakeups =
+            mark_watchers_unread(events.flat_map(|(key, at)| registry.watching(key).map(move |watcher| (watcher, at))));
         self.published.store(revision, Release);
         PendingWakeups(wakeups)
     }
 
     /// Marks every watch after a snapshot has advanced the state to `revision`, because the changed keys are unknown.
-    pub fn mark_all(&self, revision: i64) {
+    pub fn mark_all_unread(&self, revision: i64) {
         let registry = self.registry.lock();
-        let from = self.published() + 1;
-        let wakeups = mark(registry.all().map(|watcher| (watcher, from)));
+        let from = self.published_revision() + 1;
+        let wakeups = mark_watchers_unread(registry.all().map(|watcher| (watcher, from)));
         self.published.store(revision, Release);
         drop(registry);
         PendingWakeups(wakeups).wake();
     }
 
     /// Returns the revision up to which all affected watches have been notified.
-    pub fn published(&self) -> i64 {
+    pub fn published_revision(&self) -> i64 {
         self.published.load(Acquire)
     }
 
@@ -165,8 +166,8 @@ impl WatchHub {
 }
 
 /// Returns the streams that must be woken.
-fn mark<'a>(watchers: impl Iterator<Item = (&'a Watcher, i64)>) -> Vec<Arc<Stream>> {
-    let wakeups = watchers.filter(|(watcher, revision)| watcher.stream.set_mark(watcher.watch, *revision));
+fn mark_watchers_unread<'a>(watchers: impl Iterator<Item = (&'a Watcher, i64)>) -> Vec<Arc<Stream>> {
+    let wakeups = watchers.filter(|(watcher, revision)| watcher.stream.record_unread(watcher.watch, *revision));
     wakeups.map(|(watcher, _)| watcher.stream.clone()).collect()
 }
 

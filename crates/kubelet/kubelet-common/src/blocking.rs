@@ -15,7 +15,7 @@ pub fn spawn<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> Jo
 
 /// Makes this thread run blocking work as ordinary tasks. With a thread pool, the kernel's scheduler would decide the
 /// order of tasks, and a simulation could not replay a seed.
-pub fn simulate() {
+pub fn use_simulated_threads() {
     IS_SIMULATED.set(true);
 }
 
@@ -27,7 +27,7 @@ mod tests {
     async fn only_a_simulation_blocks_its_own_thread() {
         let thread_id = || thread::current().id();
         assert_ne!(super::spawn(thread_id).await.expect("no panic"), thread_id());
-        super::simulate();
+        super::use_simulated_threads();
         assert_eq!(super::spawn(thread_id).await.expect("no panic"), thread_id());
     }
 }

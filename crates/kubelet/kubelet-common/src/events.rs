@@ -25,16 +25,16 @@ impl Events {
     }
 
     /// Records an Event about any object, such as the Node, a PV or a PVC.
-    pub fn object(&self, object: &ObjectReference, kind: Type, reason: &str, message: &str) {
+    pub fn record_for_object(&self, object: &ObjectReference, kind: Type, reason: &str, message: &str) {
         self.record(object, None, kind, reason, message);
     }
 
     /// Records an Event about the node. As upstream, the node's name is used as its UID.
-    pub fn node(&self, name: &str, kind: Type, reason: &str, message: &str) {
+    pub fn record_for_node(&self, name: &str, kind: Type, reason: &str, message: &str) {
         let mut node = Node::default();
         node.metadata.name = Some(name.to_owned());
         node.metadata.uid = Some(name.to_owned());
-        self.object(&reference(&node), kind, reason, message);
+        self.record_for_object(&reference(&node), kind, reason, message);
     }
 
     pub fn pod(&self, pod: &Pod, kind: Type, reason: &str, message: &str) {

@@ -23,7 +23,7 @@ pub fn token() -> CancellationToken {
 }
 
 /// Fails if the current scope is cancelled.
-pub fn check() -> Result<(), String> {
+pub fn check_cancelled() -> Result<(), String> {
     if token().is_cancelled() { Err(CANCELED.to_owned()) } else { Ok(()) }
 }
 

@@ -8,18 +8,18 @@ const INTERVAL: Duration = Duration::from_secs(60);
 const MAX_SUBJECTS: usize = 1024;
 
 #[derive(Debug)]
-struct Subject {
+struct SubjectLogState {
     logged_at: Instant,
     skipped: u64,
 }
 
 #[derive(Debug, Default)]
-pub(crate) struct LogLimiter(HashMap<String, Subject>);
+pub(crate) struct LogLimiter(HashMap<String, SubjectLogState>);
 
 impl LogLimiter {
     /// Returns the number of lines skipped since the subject was last logged, or `None` to skip this one too.
     pub fn admit(&mut self, subject: String, now: Instant) -> Option<u64> {
-        let is_recent = |entry: &Subject| now < entry.logged_at + INTERVAL;
+        let is_recent = |entry: &SubjectLogState| now < entry.logged_at + INTERVAL;
         if let Some(entry) = self.0.get_mut(&subject).filter(|entry| is_recent(entry)) {
             entry.skipped += 1;
             return None;
@@ -30,7 +30,7 @@ impl LogLimiter {
         }
         // A full table tracks no new subject, but the daemon's rate limit per log statement still applies.
         if self.0.len() < MAX_SUBJECTS {
-            self.0.insert(subject, Subject { logged_at: now, skipped: 0 });
+            self.0.insert(subject, SubjectLogState { logged_at: now, skipped: 0 });
         }
         Some(skipped)
     }

@@ -54,7 +54,7 @@ impl EncodeMetric for UnsuffixedCounter {
 
 /// Process-wide metrics, for code that has no access to a [`Metrics`].
 #[derive(Clone, Default)]
-struct Global {
+struct GlobalMetrics {
     client_renewals_failed: UnsuffixedCounter,
     server_renewals_failed: UnsuffixedCounter,
     selinux: [Family<Labels, Counter>; SELINUX_COUNTERS.len()],
@@ -68,13 +68,13 @@ struct Global {
     local_volume_requested: Family<Labels, Gauge>,
 }
 
-static GLOBAL: LazyLock<Global> = LazyLock::new(Global::default);
+static GLOBAL: LazyLock<GlobalMetrics> = LazyLock::new(GlobalMetrics::default);
 static CGROUP_OPERATIONS: LazyLock<SingleLabelFamily<Histogram>> =
     LazyLock::new(|| SingleLabelFamily::new_with_constructor(|| Histogram::new(DEFAULT_BUCKETS)));
 static STORAGE_OPERATIONS: LazyLock<Family<[(&str, &str); 4], Histogram>> =
     LazyLock::new(|| Family::new_with_constructor(|| Histogram::new(STORAGE_BUCKETS)));
 
-impl Global {
+impl GlobalMetrics {
     fn register(self, registry: &mut Registry) {
         registry.register(
             "storage_operation_duration_seconds",
@@ -136,12 +136,12 @@ impl Global {
 }
 
 /// Sets the number of default-class volume directories that have no PersistentVolume.
-pub fn orphaned_local_volumes(count: usize) {
+pub fn set_orphaned_local_volumes(count: usize) {
     GLOBAL.orphaned_local_volumes.set(count.try_into().unwrap_or(i64::MAX));
 }
 
 /// Sets the used and the requested bytes of a default-class volume, or removes them. `claim` is `NAMESPACE/NAME`.
-pub fn local_volume_usage(claim: &str, bytes: Option<[u64; 2]>) {
+pub fn set_local_volume_usage(claim: &str, bytes: Option<[u64; 2]>) {
     let Some((namespace, name)) = claim.split_once('/') else { return };
     let labels = vec![("namespace", namespace.to_owned()), ("persistentvolumeclaim", name.to_owned())];
     for (index, family) in [&GLOBAL.local_volume_used, &GLOBAL.local_volume_requested].into_iter().enumerate() {
@@ -165,7 +165,7 @@ pub fn user_namespaced_pod_started(has_succeeded: bool) {
 }
 
 /// Records the duration of a cgroup operation: `create`, `update` or `destroy`.
-pub fn cgroup_operation(operation: &'static str, duration: Duration) {
+pub fn record_cgroup_operation(operation: &'static str, duration: Duration) {
     CGROUP_OPERATIONS.get_or_create(&[("operation_type", operation)]).observe(duration.as_secs_f64());
 }
 
@@ -179,7 +179,7 @@ pub fn selinux(name: &str, access_mode: &str, plugin: Option<&str>) {
 }
 
 /// Records an attempt to mount a volume of `plugin`, such as `kubernetes.io/secret`.
-pub fn volume_mount(plugin: &'static str, has_succeeded: bool, duration: Duration) {
+pub fn record_volume_mount(plugin: &'static str, has_succeeded: bool, duration: Duration) {
     let status = if has_succeeded { "success" } else { "fail-unknown" };
     let labels =
         [("migrated", "false"), ("operation_name", "volume_mount"), ("status", status), ("volume_plugin", plugin)];
@@ -291,7 +291,7 @@ impl Metrics {
 }
 
 impl cri::Observer for Metrics {
-    fn called(&self, call: &'static str, duration: Duration, has_failed: bool) {
+    fn record_call(&self, call: &'static str, duration: Duration, has_failed: bool) {
         let call = match call {
             "run_pod_sandbox" => "run_podsandbox",
             "stop_pod_sandbox" => "stop_podsandbox",

@@ -11,7 +11,7 @@ pub struct NodeCache {
     status_sync: Notify,
 }
 
-fn version(node: &Node) -> u64 {
+fn resource_version(node: &Node) -> u64 {
     node.metadata.resource_version.as_deref().and_then(|text| text.parse().ok()).unwrap_or_default()
 }
 
@@ -23,7 +23,7 @@ impl NodeCache {
     /// Stores the Node unless the cached one is newer. Watch events and responses to writes can arrive in any order.
     pub fn update(&self, node: Arc<Node>) {
         self.cached.send_if_modified(|cached| {
-            let is_newer = cached.as_ref().is_none_or(|cached| version(cached) < version(&node));
+            let is_newer = cached.as_ref().is_none_or(|cached| resource_version(cached) < resource_version(&node));
             if is_newer {
                 *cached = Some(node);
             }
@@ -34,7 +34,7 @@ impl NodeCache {
     /// Applies a watch event. If the resource version decreased, the store was restored, and the cached Node is
     /// replaced.
     pub fn apply_watch_event(&self, old: &Node, new: Arc<Node>) {
-        if version(&new) < version(old) {
+        if resource_version(&new) < resource_version(old) {
             self.cached.send_replace(Some(new));
         } else {
             self.update(new);
@@ -72,7 +72,7 @@ mod tests {
             node.metadata.resource_version = Some(version.into());
             own.update(Arc::new(node));
         }
-        assert_eq!(own.get().as_deref().map(version), Some(10));
+        assert_eq!(own.get().as_deref().map(resource_version), Some(10));
     }
 
     #[test]

@@ -77,7 +77,7 @@ impl ObjectCache {
     }
 
     async fn read<K: CachedObject>(&self, table: &Table<K>, kind: Kind, key: Key) -> kube::Result<Option<Arc<K>>> {
-        let Some(client) = self.api.as_ref().filter(|_| is_name(&key.name)) else { return Ok(None) };
+        let Some(client) = self.api.as_ref().filter(|_| is_valid_name(&key.name)) else { return Ok(None) };
         let informer = table.lock().get(&key).map(|watched| watched.informer.clone());
         // A synced informer is also trusted if it has no object, because its watch will report the creation.
         if let Some(informer) = informer.filter(Informer::is_synced) {
@@ -115,7 +115,7 @@ impl ObjectCache {
 }
 
 /// Validates an object name from a pod's spec, which would otherwise go into a URL unchecked.
-pub fn is_name(text: &str) -> bool {
+pub fn is_valid_name(text: &str) -> bool {
     api::names::dns_1123_subdomain(text).is_empty()
 }
 

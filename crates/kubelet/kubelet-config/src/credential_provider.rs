@@ -21,7 +21,7 @@ const TIMEOUT: Duration = Duration::from_secs(60);
 const VERSIONS: [&str; 2] = ["kubelet.config.k8s.io/v1", "kubelet.config.k8s.io/v1beta1"];
 
 #[derive(Deserialize)]
-struct File {
+struct ProviderConfigFile {
     providers: Vec<Provider>,
 }
 
@@ -66,7 +66,7 @@ enum CacheType {
 
 impl TokenAttributes {
     /// Selects the annotations to send. Returns `None` if a required one is missing.
-    pub fn select(&self, mut annotations: BTreeMap<String, String>) -> Option<BTreeMap<String, String>> {
+    pub fn select_annotations(&self, mut annotations: BTreeMap<String, String>) -> Option<BTreeMap<String, String>> {
         let required = &self.required_service_account_annotation_keys;
         annotations
             .retain(|key, _| required.contains(key) || self.optional_service_account_annotation_keys.contains(key));
@@ -84,7 +84,7 @@ impl TokenAttributes {
 }
 
 /// The identity of the pod for which an image is pulled.
-pub struct Workload {
+pub struct PodIdentity {
     pub service_account_uid: String,
     pub annotations: BTreeMap<String, String>,
     pub token: String,
@@ -93,20 +93,20 @@ pub struct Workload {
 #[derive(Deserialize)]
 #[serde(rename_all = "camelCase")]
 struct ProviderResponse {
-    cache_key_type: Scope,
+    cache_key_type: CacheKeyScope,
     #[serde(default, deserialize_with = "gosyntax::duration::deserialize_optional")]
     cache_duration: Option<SignedDuration>,
     auth: Option<Keyring>,
 }
 
 #[derive(Clone, Copy, Deserialize)]
-enum Scope {
+enum CacheKeyScope {
     Image,
     Registry,
     Global,
 }
 
-impl Scope {
+impl CacheKeyScope {
     fn key(self, image: &str) -> String {
         match self {
             Self::Image => keyring::repository(image),
@@ -127,7 +127,9 @@ pub fn read(flags: &Flags) -> anyhow::Result<Vec<Provider>> {
     let (mut files, mut all): (Vec<PathBuf>, _) = (within.unwrap_or_else(|_| vec![path.clone()]), Vec::new());
     files.sort();
     for path in files {
-        for provider in daemon::config::load_any::<File>(&path, &VERSIONS, "CredentialProviderConfig")?.providers {
+        for provider in
+            daemon::config::load_any::<ProviderConfigFile>(&path, &VERSIONS, "CredentialProviderConfig")?.providers
+        {
             let name = programs.join(&provider.name);
             ensure!(name.is_file(), "{}: credential provider binary {} not found", path.display(), name.display());
             let attributes = provider.token_attributes.iter().try_for_each(TokenAttributes::validate);
@@ -150,7 +152,7 @@ impl Provider {
 
     /// Returns the credentials for an image, or none if the provider fails, since the image may be public.
     /// Responses are never shared between ServiceAccounts.
-    pub async fn credentials(&self, image: &str, workload: Option<&Workload>) -> Vec<AuthConfig> {
+    pub async fn credentials(&self, image: &str, workload: Option<&PodIdentity>) -> Vec<AuthConfig> {
         let needs_workload = self.token_attributes.as_ref().is_some_and(|token| token.require_service_account);
         if !self.matches(image) || (needs_workload && workload.is_none()) {
             return Vec::new();
@@ -164,23 +166,24 @@ impl Provider {
         })
     }
 
-    async fn cached_or_run(&self, image: &str, workload: Option<&Workload>) -> anyhow::Result<Vec<AuthConfig>> {
+    async fn cached_or_run(&self, image: &str, workload: Option<&PodIdentity>) -> anyhow::Result<Vec<AuthConfig>> {
         if workload.is_some() && self.token_attributes.iter().any(|token| token.cache_type == CacheType::Token) {
             // Each pull has a new token, so there is nothing to reuse.
             let response = tokio::time::timeout(TIMEOUT, self.run_plugin(image, workload)).await??;
-            return Ok(keyring::matching(&response.auth.unwrap_or_default(), image));
+            return Ok(keyring::matching_credentials(&response.auth.unwrap_or_default(), image));
         }
         let owner = workload.map(|workload| (&workload.service_account_uid, &workload.annotations));
-        let key = |scope: Scope| format!("{owner:?} {}", scope.key(image));
+        let key = |scope: CacheKeyScope| format!("{owner:?} {}", scope.key(image));
         let (mut cache, now) = (self.cache.lock().await, Timestamp::now());
         cache.retain(|_, (until, _)| *until > now);
-        if let Some((_, known)) =
-            [Scope::Image, Scope::Registry, Scope::Global].iter().find_map(|scope| cache.get(&key(*scope)))
+        if let Some((_, known)) = [CacheKeyScope::Image, CacheKeyScope::Registry, CacheKeyScope::Global]
+            .iter()
+            .find_map(|scope| cache.get(&key(*scope)))
         {
-            return Ok(keyring::matching(known, image));
+            return Ok(keyring::matching_credentials(known, image));
         }
         let response = tokio::time::timeout(TIMEOUT, self.run_plugin(image, workload)).await??;
-        let mut logins = response.auth.iter().flat_map(|auth| keyring::matching(auth, image));
+        let mut logins = response.auth.iter().flat_map(|auth| keyring::matching_credentials(auth, image));
         ensure!(
             workload.is_none_or(|workload| logins.all(|login| login.password != workload.token)),
             "a provider that returns the ServiceAccount token as the password needs cacheType: Token"
@@ -188,10 +191,10 @@ impl Provider {
         let until = now.checked_add(response.cache_duration.unwrap_or(self.default_cache_duration))?;
         let (_, known) =
             cache.entry(key(response.cache_key_type)).or_insert((until, response.auth.unwrap_or_default()));
-        Ok(keyring::matching(known, image))
+        Ok(keyring::matching_credentials(known, image))
     }
 
-    async fn run_plugin(&self, image: &str, workload: Option<&Workload>) -> anyhow::Result<ProviderResponse> {
+    async fn run_plugin(&self, image: &str, workload: Option<&PodIdentity>) -> anyhow::Result<ProviderResponse> {
         let mut request = serde_json::json!({"apiVersion": self.api_version, "kind": "CredentialProviderRequest",
             "image": keyring::repository(image)});
         if let Some(workload) = workload {
@@ -229,7 +232,7 @@ mod tests {
             let provider: Provider = serde_json::from_value(provider).expect("valid");
             let mut passwords = String::new();
             for (uid, token) in [("a", "1"), ("a", "2"), ("b", "3")] {
-                let pod = Workload { service_account_uid: uid.into(), token: token.into(), annotations: [].into() };
+                let pod = PodIdentity { service_account_uid: uid.into(), token: token.into(), annotations: [].into() };
                 passwords += &provider.credentials("a.io/x", Some(&pod)).await[0].password;
             }
             assert_eq!(passwords, expected);

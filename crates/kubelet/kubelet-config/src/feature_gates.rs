@@ -7,7 +7,7 @@ use crate::fields::KubeletConfiguration;
 /// Moves the unsupported feature gates to `ignored`. Fails if ignoring one of them would weaken security.
 pub fn remove_unsupported(config: &mut KubeletConfiguration, ignored: &mut Vec<String>) -> anyhow::Result<()> {
     for (name, enabled) in config.feature_gates.clone() {
-        let Err(reason) = Gates::kubernetes(&format!("{name}={enabled}"), &[]) else { continue };
+        let Err(reason) = Gates::parse_kubernetes_gates(&format!("{name}={enabled}"), &[]) else { continue };
         if let Some(remedy) = security_remedy(&name, config).filter(|_| !enabled) {
             anyhow::bail!("featureGates: {reason}; ignoring the gate would weaken security: {remedy}");
         }

@@ -102,7 +102,7 @@ pub struct KubeletConfiguration {
     pub serialize_image_pulls: Option<bool>,
     pub max_parallel_image_pulls: Option<u16>,
     pub image_service_endpoint: String,
-    pub image_pull_credentials_verification_policy: Verification,
+    pub image_pull_credentials_verification_policy: ImagePullVerification,
     pub preloaded_images_verification_allowlist: Vec<String>,
     pub rotate_certificates: bool,
     pub tls_min_version: String,
@@ -261,7 +261,7 @@ impl KubeletConfiguration {
             version.is_empty() || daemon::tls_policy::MIN_VERSIONS.contains(&version),
             "tlsMinVersion: {version:?}: must be VersionTLS12 or VersionTLS13"
         );
-        let policy = Policy::kubernetes(version, &self.tls_cipher_suites).context("tlsCipherSuites")?;
+        let policy = Policy::from_kubernetes_flags(version, &self.tls_cipher_suites).context("tlsCipherSuites")?;
         policy.with_curves(&self.tls_curve_preferences).context("tlsCurvePreferences")
     }
 }
@@ -330,7 +330,7 @@ impl Default for KubeletConfiguration {
             container_log_links_dir: "/var/log/containers".into(),
             serialize_image_pulls: None,
             max_parallel_image_pulls: None,
-            image_pull_credentials_verification_policy: Verification::NeverVerifyPreloadedImages,
+            image_pull_credentials_verification_policy: ImagePullVerification::NeverVerifyPreloadedImages,
             preloaded_images_verification_allowlist: Vec::new(),
             image_service_endpoint: String::new(),
             rotate_certificates: false,
@@ -380,7 +380,7 @@ pub enum Driver {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize, Serialize)]
-pub enum Verification {
+pub enum ImagePullVerification {
     NeverVerify,
     NeverVerifyPreloadedImages,
     NeverVerifyAllowlistedImages,

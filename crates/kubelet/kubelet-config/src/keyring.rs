@@ -12,10 +12,10 @@ use serde::Deserialize;
 /// Credentials by image pattern.
 pub(crate) type Keyring = BTreeMap<String, Login>;
 
-type Fields = Option<BTreeMap<String, serde_json::Value>>;
+type LoginFields = Option<BTreeMap<String, serde_json::Value>>;
 
 #[derive(Clone, Deserialize)]
-#[serde(from = "Fields")]
+#[serde(from = "LoginFields")]
 pub struct Login {
     username: String,
     password: String,
@@ -24,8 +24,8 @@ pub struct Login {
 }
 
 /// Decodes as Go does: field names are case-insensitive, and `null` counts as empty.
-impl From<Fields> for Login {
-    fn from(fields: Fields) -> Self {
+impl From<LoginFields> for Login {
+    fn from(fields: LoginFields) -> Self {
         let text = |name: &str| {
             let mut named = fields.iter().flatten().filter(|(key, _)| key.eq_ignore_ascii_case(name));
             named.find_map(|(_, value)| value.as_str()).unwrap_or_default().to_owned()
@@ -41,38 +41,38 @@ impl std::fmt::Debug for Login {
     }
 }
 
-fn of_config(json: &[u8]) -> Option<Keyring> {
+fn from_docker_config(json: &[u8]) -> Option<Keyring> {
     serde_json::from_value(serde_json::from_slice::<serde_json::Value>(json).ok()?.get_mut("auths")?.take()).ok()
 }
 
-pub fn of_secret(secret: &Secret) -> Keyring {
+pub fn from_pull_secret(secret: &Secret) -> Keyring {
     let bytes = |key: &str| secret.data.as_ref()?.get(key).map(|bytes| &bytes.0[..]);
     bytes(".dockerconfigjson")
-        .and_then(of_config)
+        .and_then(from_docker_config)
         .or_else(|| serde_json::from_slice(bytes(".dockercfg")?).ok())
         .unwrap_or_default()
 }
 
 /// Reads the node's `config.json`, whose credentials apply to all pods.
-pub fn of_node(root_dir: &Path) -> Keyring {
+pub fn read_node_keyring(root_dir: &Path) -> Keyring {
     let home = PathBuf::from(std::env::var_os("HOME").unwrap_or("/".into())).join(".docker");
     [root_dir, &home]
         .iter()
-        .find_map(|dir| of_config(&std::fs::read(dir.join("config.json")).ok()?))
+        .find_map(|dir| from_docker_config(&std::fs::read(dir.join("config.json")).ok()?))
         .unwrap_or_default()
 }
 
 /// Returns the credentials that match an image, most specific pattern first.
-pub fn matching(keyring: &Keyring, image: &str) -> Vec<AuthConfig> {
+pub fn matching_credentials(keyring: &Keyring, image: &str) -> Vec<AuthConfig> {
     let mut found: Vec<_> = keyring.iter().filter(|(pattern, _)| pattern_matches(pattern, image)).collect();
-    found.sort_by_key(|(pattern, _)| std::cmp::Reverse(split(pattern)));
-    found.into_iter().map(|(_, login)| login.config(image)).collect()
+    found.sort_by_key(|(pattern, _)| std::cmp::Reverse(split_host_and_path(pattern)));
+    found.into_iter().map(|(_, login)| login.auth_config(image)).collect()
 }
 
 impl Login {
     /// Without a server address, containerd would also send the password to the registry's mirrors. It compares the
     /// address literally with the host that it contacts, so that comes from the image and not from the login's pattern.
-    fn config(&self, image: &str) -> AuthConfig {
+    fn auth_config(&self, image: &str) -> AuthConfig {
         let host = match registry(image) {
             "docker.io" => "registry-1.docker.io",
             other => other,
@@ -91,18 +91,18 @@ impl Login {
 }
 
 /// Splits a pattern into its host, including the port, and its path.
-fn split(pattern: &str) -> (&str, &str) {
+fn split_host_and_path(pattern: &str) -> (&str, &str) {
     let bare = pattern.trim_start_matches("https://").trim_start_matches("http://");
     let (host, path) = bare.split_once('/').unwrap_or((bare, ""));
-    (canonical(host), path.strip_prefix("v1/").or(path.strip_prefix("v2/")).unwrap_or(path))
+    (canonical_host(host), path.strip_prefix("v1/").or(path.strip_prefix("v2/")).unwrap_or(path))
 }
 
-fn canonical(host: &str) -> &str {
+fn canonical_host(host: &str) -> &str {
     if host == "index.docker.io" { "docker.io" } else { host }
 }
 
 pub fn registry(image: &str) -> &str {
-    canonical(podsync::image_name::split_domain(image).0.unwrap_or("docker.io"))
+    canonical_host(podsync::image_name::split_domain(image).0.unwrap_or("docker.io"))
 }
 
 /// Returns an image's full repository name, with its registry and without tag or digest.
@@ -114,7 +114,7 @@ pub fn repository(image: &str) -> String {
 
 /// Matches an image against a pattern. Host labels can contain `*`, the ports must be equal, and the path is a prefix.
 pub(crate) fn pattern_matches(pattern: &str, image: &str) -> bool {
-    let ((allowed, path_prefix), host) = (split(pattern), registry(image));
+    let ((allowed, path_prefix), host) = (split_host_and_path(pattern), registry(image));
     let [(allowed, wanted_port), (name, port)] = [allowed, host].map(|of| of.rsplit_once(':').unwrap_or((of, "")));
     wanted_port == port
         && allowed.split('.').count() == name.split('.').count()
@@ -138,10 +138,10 @@ mod tests {
         let config =
             br#"{"auths": {"https://index.docker.io/v1/": {"auth": "dTpw"}, "localhost:5000": {"username": "local"},
         "*.r*g.example": {"username": "any"}, "a.reg.example/team": {"username": "team"}}}"#;
-        let keyring = of_config(config).expect("valid");
+        let keyring = from_docker_config(config).expect("valid");
         let check = |image: &str, expected: &[&str]| {
             assert_eq!(
-                Vec::from_iter(matching(&keyring, image).into_iter().map(|login| login.username)),
+                Vec::from_iter(matching_credentials(&keyring, image).into_iter().map(|login| login.username)),
                 expected,
                 "{image}"
             );
@@ -166,14 +166,14 @@ mod tests {
             ("*.example/team", "a.example/team/app", "a.example"),
         ] {
             let keyring = Keyring::from([(pattern.to_owned(), Login::from(None))]);
-            assert_eq!(matching(&keyring, image)[0].server_address, format!("https://{host}"), "{pattern}");
+            assert_eq!(matching_credentials(&keyring, image)[0].server_address, format!("https://{host}"), "{pattern}");
         }
     }
 
     #[test]
     fn field_names_are_case_insensitive_and_may_be_null() {
         let config = br#"{"auths": {"a.example": {"Username": "u", "Password": "p", "auth": null}, "b": null}}"#;
-        let found = matching(&of_config(config).expect("valid"), "a.example/app");
+        let found = matching_credentials(&from_docker_config(config).expect("valid"), "a.example/app");
         assert_eq!((found[0].username.as_str(), found[0].password.as_str()), ("u", "p"));
     }
 }

@@ -10,10 +10,10 @@ use crate::feature_gates;
 use crate::fields::{API_VERSION, KIND, KubeletConfiguration};
 use crate::flags::Flags;
 use crate::overrides::{FLAGS, ValueSyntax};
-use crate::unsupported::{self, Field};
+use crate::unsupported::{self, FieldSupport};
 
 /// The fields whose paths are relative to the file that contains them.
-const PATHS: [&str; 6] = [
+const RELATIVE_PATH_FIELDS: [&str; 6] = [
     "/staticPodPath",
     "/podLogsDir",
     "/resolvConf",
@@ -23,7 +23,7 @@ const PATHS: [&str; 6] = [
 ];
 
 /// Numeric fields for which 0 in a configuration file selects a non-zero default.
-const DEFAULTED_NUMBERS: [&str; 3] = ["maxPods", "nodeLeaseDurationSeconds", "port"];
+const ZERO_MEANS_DEFAULT: [&str; 3] = ["maxPods", "nodeLeaseDurationSeconds", "port"];
 
 #[derive(Default)]
 struct Layers {
@@ -33,31 +33,31 @@ struct Layers {
     refused: BTreeMap<String, anyhow::Error>,
 }
 
-pub struct Merged {
+pub struct MergedConfig {
     pub config: KubeletConfiguration,
     /// The fields that were given but are ignored.
     pub ignored: Vec<String>,
 }
 
 /// Reads and merges all layers.
-pub fn read(flags: &Flags) -> anyhow::Result<Merged> {
+pub fn read(flags: &Flags) -> anyhow::Result<MergedConfig> {
     let mut all = Layers::default();
     let drop_ins = flags.config_dir.as_deref().map(drop_ins).transpose().context("--config-dir")?.unwrap_or_default();
     flags.config.iter().chain(&drop_ins).try_for_each(|path| all.add_file(path))?;
-    finish(all, flags)
+    apply_flags(all, flags)
 }
 
 /// Like [`read`], with `document` in the place of `--config`. `--config-dir` may be missing on this host.
-pub fn read_document(document: &Value, flags: &Flags) -> anyhow::Result<Merged> {
+pub fn read_document(document: &Value, flags: &Flags) -> anyhow::Result<MergedConfig> {
     anyhow::ensure!(document["apiVersion"] == API_VERSION, "apiVersion must be {API_VERSION}");
     let mut all = Layers::default();
     all.add_document(document, &str::to_owned)?;
     let drop_ins = flags.config_dir.as_deref().and_then(|dir| drop_ins(dir).ok()).unwrap_or_default();
     drop_ins.iter().try_for_each(|path| all.add_file(path))?;
-    finish(all, flags)
+    apply_flags(all, flags)
 }
 
-fn finish(mut all: Layers, flags: &Flags) -> anyhow::Result<Merged> {
+fn apply_flags(mut all: Layers, flags: &Flags) -> anyhow::Result<MergedConfig> {
     for (flag, path, syntax, _) in FLAGS {
         let Some(given) = flags.fields.0.get_many::<String>(flag) else { continue };
         let mut names = path.split('.');
@@ -66,7 +66,7 @@ fn finish(mut all: Layers, flags: &Flags) -> anyhow::Result<Merged> {
             all.fields.remove(*path);
         }
         let value = syntax
-            .value(given.map(String::as_str).collect())
+            .parse_value(given.map(String::as_str).collect())
             .map(|value| names.rfold(value, |inner, name| json!({name: inner})));
         value.and_then(|value| all.add(field, value)).with_context(|| format!("--{flag}"))?;
     }
@@ -79,7 +79,7 @@ fn finish(mut all: Layers, flags: &Flags) -> anyhow::Result<Merged> {
         config.node_status_update_frequency = KubeletConfiguration::default().node_status_update_frequency;
         all.ignored.push("nodeStatusUpdateFrequency (must be positive)".to_owned());
     }
-    Ok(Merged { config, ignored: all.ignored })
+    Ok(MergedConfig { config, ignored: all.ignored })
 }
 
 /// Lists the `*.conf` files in `dir` and its subdirectories, sorted by path.
@@ -98,7 +98,7 @@ fn drop_ins(dir: &Path) -> std::io::Result<Vec<PathBuf>> {
 impl Layers {
     fn add_file(&mut self, path: &Path) -> anyhow::Result<()> {
         let (mut file, text): (Value, _) = (daemon::config::load(path, API_VERSION, KIND)?, daemon::text::read(path)?);
-        for pointer in PATHS {
+        for pointer in RELATIVE_PATH_FIELDS {
             if let Some(Value::String(named)) = file.pointer_mut(pointer).filter(|named| *named != "") {
                 *named = std::path::absolute(path)?.with_file_name(&*named).display().to_string();
             }
@@ -125,11 +125,11 @@ impl Layers {
     fn add(&mut self, field: &str, mut value: Value) -> anyhow::Result<()> {
         self.refused.remove(field);
         match unsupported::classify(field, &value)? {
-            Field::NoOp => {}
-            Field::Ignored if self.ignored.iter().any(|known| known == field) => {}
-            Field::Ignored => self.ignored.push(field.to_owned()),
-            Field::Supported => {
-                quote_amounts(field, &mut value);
+            FieldSupport::NoOp => {}
+            FieldSupport::Ignored if self.ignored.iter().any(|known| known == field) => {}
+            FieldSupport::Ignored => self.ignored.push(field.to_owned()),
+            FieldSupport::Supported => {
+                stringify_quantities(field, &mut value);
                 merge(&mut self.fields, field, value);
                 if let Err(error) = serde_json::from_value::<KubeletConfiguration>(self.fields.clone().into()) {
                     // Drops serde's list of all known fields, which is too long to be useful.
@@ -147,13 +147,13 @@ fn unset_zeros(field: &str, value: &Value) -> Value {
     match value {
         Value::Object(members) => members.iter().map(|(name, member)| (name, unset_zeros(name, member))).collect(),
         _ if value == "0s" && !is_eviction_signal => Value::Null,
-        _ if value == 0 && DEFAULTED_NUMBERS.contains(&field) => Value::Null,
+        _ if value == 0 && ZERO_MEANS_DEFAULT.contains(&field) => Value::Null,
         _ => value.clone(),
     }
 }
 
 /// Converts quantities and options to strings, because YAML parses `cpu: 1` as a number.
-fn quote_amounts(field: &str, value: &mut Value) {
+fn stringify_quantities(field: &str, value: &mut Value) {
     let is_text = field.ends_with("Reserved")
         || field.ends_with("PolicyOptions")
         || field == "limits"
@@ -166,10 +166,10 @@ fn quote_amounts(field: &str, value: &mut Value) {
         Value::Bool(option) if is_text => *value = option.to_string().into(),
         Value::Array(entries) if field == "reservedMemory" => {
             for limits in entries.iter_mut().filter_map(|entry| entry.get_mut("limits")) {
-                quote_amounts("limits", limits);
+                stringify_quantities("limits", limits);
             }
         }
-        Value::Object(amounts) => amounts.values_mut().for_each(|amount| quote_amounts(field, amount)),
+        Value::Object(amounts) => amounts.values_mut().for_each(|amount| stringify_quantities(field, amount)),
         _ => {}
     }
 }

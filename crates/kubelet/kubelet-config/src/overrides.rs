@@ -21,7 +21,7 @@ pub(crate) enum ValueSyntax {
 }
 
 impl ValueSyntax {
-    pub(crate) fn value(self, given: Vec<&str>) -> anyhow::Result<Value> {
+    pub(crate) fn parse_value(self, given: Vec<&str>) -> anyhow::Result<Value> {
         let items = given.iter().map(|item| item.trim()).filter(|item| !item.is_empty());
         match self {
             Text => Ok(given.concat().into()),

@@ -69,7 +69,7 @@ pub(crate) fn validate_reservations(reservations: &[MemoryReservation]) -> anyho
     Ok(())
 }
 
-fn boolean(name: &str, value: &str) -> anyhow::Result<bool> {
+fn parse_bool(name: &str, value: &str) -> anyhow::Result<bool> {
     gosyntax::boolean(value).with_context(|| format!("bad value for option {name:?}: use true or false"))
 }
 
@@ -99,7 +99,7 @@ impl CpuOptions {
                 "align-by-socket" | "distribute-cpus-across-cores" => bail!("alpha option {name:?} is not implemented"),
                 _ => bail!("unknown CPU Manager Policy option: {name:?}"),
             };
-            *option = boolean(name, value)?;
+            *option = parse_bool(name, value)?;
         }
         ensure!(
             !(options.align_by_cache && options.distribute_across_numa),
@@ -124,7 +124,7 @@ impl TopologyOptions {
         let mut options = Self { prefer_closest: false, max_numa_nodes: DEFAULT_MAX_NUMA_NODES };
         for (name, value) in given {
             match name.as_str() {
-                "prefer-closest-numa-nodes" => options.prefer_closest = boolean(name, value)?,
+                "prefer-closest-numa-nodes" => options.prefer_closest = parse_bool(name, value)?,
                 "max-allowable-numa-nodes" => {
                     let count = value.parse().ok().filter(|count| *count >= DEFAULT_MAX_NUMA_NODES);
                     options.max_numa_nodes =

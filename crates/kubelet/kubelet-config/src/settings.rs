@@ -17,7 +17,7 @@ use podsync::shutdown::{self, Period};
 use crate::credential_provider::{self, Provider};
 use crate::fields::KubeletConfiguration;
 use crate::flags::Flags;
-use crate::layers::{self, Merged};
+use crate::layers::{self, MergedConfig};
 use crate::memory_qos;
 use crate::resource_managers::{CpuOptions, TopologyOptions, TopologyPolicy, validate_reservations};
 
@@ -46,7 +46,7 @@ pub struct Settings {
 
 impl Settings {
     /// Returns whether a gate is enabled, in `featureGates` or by default in the emulated version.
-    pub fn is_on(&self, gate: Gate) -> bool {
+    pub fn is_gate_enabled(&self, gate: Gate) -> bool {
         self.config.feature_gates.get(gate.name()) == Some(&true)
     }
 
@@ -74,7 +74,7 @@ impl Settings {
         Ok(Self::new(layers::read_document(document, flags)?, flags)?.ignored)
     }
 
-    fn new(Merged { mut config, mut ignored }: Merged, flags: &Flags) -> anyhow::Result<Settings> {
+    fn new(MergedConfig { mut config, mut ignored }: MergedConfig, flags: &Flags) -> anyhow::Result<Settings> {
         ignored.extend(remove_containerfs_thresholds(&mut config));
         let defaults = Features::of(flags.emulated_version());
         for gate in Gate::all().filter(|gate| defaults.is_on(*gate)) {
@@ -130,7 +130,7 @@ impl Settings {
             node_labels: parse_labels(&flags.node_labels)?,
             taints,
             log_max_bytes: log_max_bytes.unsigned_abs(),
-            eviction: thresholds(&config)?,
+            eviction: eviction_thresholds(&config)?,
             shutdown: shutdown::periods(
                 config.shutdown_grace_period,
                 config.shutdown_grace_period_critical_pods,
@@ -144,7 +144,7 @@ impl Settings {
     }
 
     /// Merges the `logging` field into the logging flags. A non-zero `--v` takes precedence.
-    pub fn log(&self, flags: &daemon::LogArgs) -> daemon::LogArgs {
+    pub fn merged_log_args(&self, flags: &daemon::LogArgs) -> daemon::LogArgs {
         let (logging, mut log) = (&self.config.logging, flags.clone());
         log.verbosity = if log.verbosity == 0 { logging.verbosity } else { log.verbosity };
         if logging.format == "json" {
@@ -250,7 +250,7 @@ fn validate_reserved(config: &KubeletConfiguration) -> anyhow::Result<()> {
     Ok(())
 }
 
-fn thresholds(config: &KubeletConfiguration) -> anyhow::Result<Thresholds> {
+fn eviction_thresholds(config: &KubeletConfiguration) -> anyhow::Result<Thresholds> {
     let grace = |(signal, text): (&String, &String)| match gosyntax::duration::parse(text).ok() {
         Some(grace) => Ok((signal.clone(), grace)),
         None => Err(anyhow!("evictionSoftGracePeriod: {signal}: invalid duration {text:?}")),

@@ -60,23 +60,23 @@ const IGNORED_FLAGS: &[(&str, &[&str])] = &[
     ("storage-driver-user", &[]),
 ];
 
-const ATTACH: &str = "only the controller manager attaches volumes";
-const SERVER: &str = "the kubelet API is always served";
-const LOCK: &str = "lock files are not implemented; run the kubelet under flock(1)";
-const MANIFEST_URL: &str = "static pods are read only from staticPodPath";
-const QOS_RESERVED: &str = "the alpha feature QOSReserved is not implemented";
-const RUN_ONCE: &str = "run-once mode was removed from Kubernetes";
+const ATTACH_REFUSAL: &str = "only the controller manager attaches volumes";
+const SERVER_REFUSAL: &str = "the kubelet API is always served";
+const LOCK_FILE_REFUSAL: &str = "lock files are not implemented; run the kubelet under flock(1)";
+const MANIFEST_URL_REFUSAL: &str = "static pods are read only from staticPodPath";
+const QOS_RESERVED_REFUSAL: &str = "the alpha feature QOSReserved is not implemented";
+const RUN_ONCE_REFUSAL: &str = "run-once mode was removed from Kubernetes";
 
 const REFUSED_FLAGS: &[(&str, &[&str], &str)] = &[
-    ("enable-controller-attach-detach", &["true"], ATTACH),
-    ("enable-server", &["true"], SERVER),
-    ("exit-on-lock-contention", &["false"], LOCK),
+    ("enable-controller-attach-detach", &["true"], ATTACH_REFUSAL),
+    ("enable-server", &["true"], SERVER_REFUSAL),
+    ("exit-on-lock-contention", &["false"], LOCK_FILE_REFUSAL),
     ("experimental-allocatable-ignore-eviction", &["false"], "allocatable always excludes the eviction thresholds"),
     ("experimental-mounter-path", &[], "volumes are mounted with the host's mount command"),
-    ("lock-file", &[], LOCK),
-    ("manifest-url", &[], MANIFEST_URL),
-    ("qos-reserved", &[], QOS_RESERVED),
-    ("runonce", &["false"], RUN_ONCE),
+    ("lock-file", &[], LOCK_FILE_REFUSAL),
+    ("manifest-url", &[], MANIFEST_URL_REFUSAL),
+    ("qos-reserved", &[], QOS_RESERVED_REFUSAL),
+    ("runonce", &["false"], RUN_ONCE_REFUSAL),
 ];
 
 pub fn flags() -> Vec<clap::Arg> {
@@ -124,32 +124,32 @@ const DEPENDENT: &[&str] = &["podCIDR", "showHiddenMetricsForVersion", "staticPo
 /// Each field with its only supported value in JSON, and the reason.
 const REFUSED_FIELDS: &[(&str, &str, &str)] = &[
     ("defaultPodSysctls", "{}", "the alpha feature DefaultPodSysctls is not implemented"),
-    ("enableControllerAttachDetach", "true", ATTACH),
-    ("enableServer", "true", SERVER),
-    ("qosReserved", "{}", QOS_RESERVED),
+    ("enableControllerAttachDetach", "true", ATTACH_REFUSAL),
+    ("enableServer", "true", SERVER_REFUSAL),
+    ("qosReserved", "{}", QOS_RESERVED_REFUSAL),
     ("readOnlyPort", "0", "the kubelet API always requires authentication"),
-    ("runOnce", "false", RUN_ONCE),
-    ("staticPodURL", r#""""#, MANIFEST_URL),
+    ("runOnce", "false", RUN_ONCE_REFUSAL),
+    ("staticPodURL", r#""""#, MANIFEST_URL_REFUSAL),
     ("userNamespaces", r#"{"idsPerPod":65536}"#, "user namespaces have a fixed size"),
 ];
 
-pub enum Field {
+pub enum FieldSupport {
     Supported,
     Ignored,
     /// The field is unset, or has the value that describes what the kubelet does anyway.
     NoOp,
 }
 
-pub fn classify(field: &str, value: &Value) -> anyhow::Result<Field> {
+pub fn classify(field: &str, value: &Value) -> anyhow::Result<FieldSupport> {
     let text = value.to_string();
     let is_unset = matches!(&*text, "null" | "{}" | "0" | r#""""# | r#""0s""#);
     if let Some((_, only, reason)) = REFUSED_FIELDS.iter().find(|(name, ..)| *name == field) {
         ensure!(is_unset || text == *only, "{text} is not supported ({reason}); the only supported value is {only}");
-        return Ok(Field::NoOp);
+        return Ok(FieldSupport::NoOp);
     }
     Ok(match IGNORED_FIELDS.contains(&field) || DEPENDENT.contains(&field) {
-        false => Field::Supported,
-        true if is_unset || value == false => Field::NoOp,
-        true => Field::Ignored,
+        false => FieldSupport::Supported,
+        true if is_unset || value == false => FieldSupport::NoOp,
+        true => FieldSupport::Ignored,
     })
 }

@@ -236,7 +236,11 @@ fn the_emulated_version_sets_gate_defaults_that_files_and_flags_override() {
         ("featureGates: {SELinuxMount: true}", "--emulated-version=1.37 --feature-gates=SELinuxMount=false", false),
     ] {
         let settings = load(fields, flags).expect("valid");
-        assert_eq!((settings.is_on(Gate::SELinuxMount), settings.ignored.len()), (expected, 0), "{fields} {flags}");
+        assert_eq!(
+            (settings.is_gate_enabled(Gate::SELinuxMount), settings.ignored.len()),
+            (expected, 0),
+            "{fields} {flags}"
+        );
     }
 }
 

@@ -15,7 +15,7 @@ use kubelet_common::{accessors, dependencies};
 use kubelet_config::fields::KubeletConfiguration;
 use kubelet_config::resource_managers::CpuOptions;
 use kubelet_config::settings::Settings;
-use podsync::cpus::{self, Set, Topology};
+use podsync::cpus::{self, CpuSet, Topology};
 use podsync::{labels, pod as spec};
 use serde::{Deserialize, Serialize};
 use tokio::sync::OwnedMutexGuard;
@@ -34,7 +34,7 @@ const CHECKPOINT_NAME: &str = "all";
 
 /// A pod's exclusive CPUs, by container name.
 #[derive(Serialize, Deserialize)]
-struct CpuAssignments(BTreeMap<String, Set>);
+struct CpuAssignments(BTreeMap<String, CpuSet>);
 
 impl Checkpoint for CpuAssignments {
     const FOLDER: &str = "cpus";
@@ -43,9 +43,9 @@ impl Checkpoint for CpuAssignments {
 pub struct CpuManager {
     layout: Layout,
     /// CPUs that are never assigned exclusively, so that the shared pool is never empty.
-    reserved: Set,
+    reserved: CpuSet,
     /// The cpuset that was last applied to each container, by ID.
-    applied: tokio::sync::Mutex<HashMap<String, Set>>,
+    applied: tokio::sync::Mutex<HashMap<String, CpuSet>>,
 }
 
 impl CpuManager {
@@ -66,7 +66,7 @@ impl CpuManager {
         let milli: i64 = reservations.map(|text| podsync::quantity::milli(&Quantity(text.clone()))).sum();
         let configured = cpus::parse(&config.reserved_system_cpus).filter(|set| !set.is_empty());
         let reserved =
-            configured.or_else(|| cpus::take(usize::try_from(milli).ok()?.div_ceil(1000), &online, &topology));
+            configured.or_else(|| cpus::select_cpus(usize::try_from(milli).ok()?.div_ceil(1000), &online, &topology));
         let reserved = reserved
             .filter(|set| set.is_subset(&online))
             .context("not all reserved CPUs are online; check reservedSystemCPUs, kubeReserved and systemReserved")?;
@@ -77,7 +77,7 @@ impl CpuManager {
         let options = CpuOptions::parse(&config.cpu_manager_policy_options)?;
         let mut nodes = BTreeMap::new();
         for (id, node) in sysfs::read() {
-            nodes.extend(node.cpus.into_iter().map(|cpu| (cpu, numa::bit(id))));
+            nodes.extend(node.cpus.into_iter().map(|cpu| (cpu, numa::node_mask(id))));
         }
         let cache = |cpu: &u32| Some((*cpu, read(format!("cpu{cpu}/cache/index3/id")).trim().parse::<u64>().ok()?));
         let caches = online.iter().filter(|_| options.align_by_cache).filter_map(cache).collect();
@@ -89,38 +89,38 @@ impl CpuManager {
     }
 
     /// Returns the CPUs that can be assigned exclusively.
-    pub(crate) fn allocatable(&self) -> Set {
+    pub(crate) fn allocatable(&self) -> CpuSet {
         self.layout.cores.keys().filter(|cpu| !self.reserved.contains(cpu)).copied().collect()
     }
 
-    pub(crate) fn numa_nodes(&self, cpus: &Set) -> Vec<Mask> {
+    pub(crate) fn numa_nodes(&self, cpus: &CpuSet) -> Vec<Mask> {
         cpus.iter().map(|cpu| self.layout.node(*cpu)).collect()
     }
 
-    fn shared(&self, settings: &Settings) -> Set {
+    fn shared_cpus(&self, settings: &Settings) -> CpuSet {
         let strict = self.layout.options.strict_reservation;
         shared_pool(&self.allocatable(), &self.reserved, &assigned_cpus(settings), strict)
     }
 
-    fn free(&self, settings: &Settings) -> Set {
+    fn free_cpus(&self, settings: &Settings) -> CpuSet {
         &self.allocatable() - &assigned_cpus(settings)
     }
 }
 
-fn assigned_cpus(settings: &Settings) -> Set {
+fn assigned_cpus(settings: &Settings) -> CpuSet {
     let assignments = checkpoint::read_all_pods::<CpuAssignments>(&settings.pods_dir());
     assignments.into_iter().flat_map(|of| of.0.into_values().flatten()).collect()
 }
 
 /// Returns the CPUs that containers without exclusive CPUs share. A CPU that was assigned before it was reserved stays
 /// exclusive. If nothing else is left, even strictly reserved CPUs are shared, because an empty cpuset means all CPUs.
-fn shared_pool(allocatable: &Set, reserved: &Set, assigned: &Set, strict: bool) -> Set {
+fn shared_pool(allocatable: &CpuSet, reserved: &CpuSet, assigned: &CpuSet, strict: bool) -> CpuSet {
     let free = allocatable - assigned;
     let pool = if strict && !free.is_empty() { free } else { &free | &(reserved - assigned) };
     if pool.is_empty() { reserved.clone() } else { pool }
 }
 
-pub fn exclusive_cpus(settings: &Settings, uid: &str, container: &str) -> Option<Set> {
+pub fn exclusive_cpus(settings: &Settings, uid: &str, container: &str) -> Option<CpuSet> {
     checkpoint::read::<CpuAssignments>(&settings.pod_dir(uid), CHECKPOINT_NAME)?.0.remove(container)
 }
 
@@ -129,36 +129,39 @@ pub(crate) fn release(pod_dir: &std::path::Path) -> Result<(), String> {
 }
 
 /// The number of exclusive CPUs of a container in a Guaranteed pod.
-pub(crate) fn count(container: &Container) -> usize {
+pub(crate) fn exclusive_cpu_count(container: &Container) -> usize {
     cpus::integer_request(container).unwrap_or(0)
 }
 
 /// The allocation of one pod's CPUs. Other pods wait until it is committed or dropped.
-pub(crate) struct Transaction<'a> {
+pub(crate) struct CpuTransaction<'a> {
     manager: &'a CpuManager,
-    free: Set,
+    free: CpuSet,
     /// The CPUs of the pod's earlier init containers, which later containers can reuse.
-    reusable: Set,
-    assigned: BTreeMap<String, Set>,
+    reusable: CpuSet,
+    assigned: BTreeMap<String, CpuSet>,
     _lock: OwnedMutexGuard<()>,
 }
 
-impl<'a> Transaction<'a> {
+impl<'a> CpuTransaction<'a> {
     /// Returns `None` if the pod needs no exclusive CPUs or already has them.
     pub async fn begin(deps: &'a dyn CpuManagerDeps, pod: &Pod) -> Option<Self> {
-        let manager = deps.cpu_manager().filter(|_| cpus::is_exclusive(pod))?;
+        let manager = deps.cpu_manager().filter(|_| cpus::has_exclusive_cpus(pod))?;
         if checkpoint::read::<CpuAssignments>(&deps.settings().pod_dir(spec::uid(pod)), CHECKPOINT_NAME).is_some() {
             return None;
         }
         let _lock = deps.locks().lock(CpuAssignments::FOLDER).await;
-        let free = manager.layout.usable(manager.free(deps.settings()));
-        Some(Self { manager, free, reusable: Set::new(), assigned: BTreeMap::new(), _lock })
+        let free = manager.layout.usable_cpus(manager.free_cpus(deps.settings()));
+        Some(Self { manager, free, reusable: CpuSet::new(), assigned: BTreeMap::new(), _lock })
     }
 
     /// Fails if `full-pcpus-only` is set and a container requests part of a core.
     pub(crate) fn check_full_cores(&self, entries: &[ContainerEntry<'_>]) -> Result<(), String> {
         let threads = self.manager.layout.granularity();
-        let partial = entries.iter().map(|entry| count(entry.container)).find(|count| !count.is_multiple_of(threads));
+        let partial = entries
+            .iter()
+            .map(|entry| exclusive_cpu_count(entry.container))
+            .find(|count| !count.is_multiple_of(threads));
         let Some(count) = partial else { return Ok(()) };
         Err(format!("SMT Alignment Error: requested {count} cpus not multiple cpus per core = {threads}"))
     }
@@ -173,19 +176,20 @@ impl<'a> Transaction<'a> {
 
     /// Fails if the whole machine has too few free CPUs.
     pub fn hints(&self, entries: &[ContainerEntry<'_>]) -> Result<Option<Hints>, String> {
-        let count = numa::peak(entries, |container| count(container) as u64);
+        let count = numa::peak_request(entries, |container| exclusive_cpu_count(container) as u64);
         if count > self.available() as u64 {
             return Err(self.shortage_message());
         }
         let all = Vec::from_iter(self.manager.layout.nodes.values().copied());
         let [free, reusable] = [&self.free, &self.reusable].map(|cpus| self.manager.numa_nodes(cpus));
-        Ok((count > 0).then(|| Hints::of_units(count, &all, &free, &reusable)))
+        Ok((count > 0).then(|| Hints::for_cpus_or_devices(count, &all, &free, &reusable)))
     }
 
-    pub fn take(&mut self, entry: ContainerEntry<'_>, affinity: Mask) -> Result<(), String> {
+    pub fn assign_cpus(&mut self, entry: ContainerEntry<'_>, affinity: Mask) -> Result<(), String> {
         let Some(count) = cpus::integer_request(entry.container) else { return Ok(()) };
-        let take =
-            |count, from: &Set| self.manager.layout.take(count, from, affinity).ok_or_else(|| self.shortage_message());
+        let take = |count, from: &CpuSet| {
+            self.manager.layout.take_with_affinity(count, from, affinity).ok_or_else(|| self.shortage_message())
+        };
         let reused = take(count.min(self.reusable.len()), &self.reusable)?;
         let cpus = &reused | &take(count - reused.len(), &self.free)?;
         self.free = &self.free - &cpus;
@@ -213,7 +217,7 @@ pub(crate) fn configure_container(
         // A CFS quota would needlessly throttle a container with exclusive CPUs.
         resources.cpu_quota = 0;
     }
-    resources.cpuset_cpus = cpus::format(&own.unwrap_or_else(|| manager.shared(settings)));
+    resources.cpuset_cpus = cpus::format(&own.unwrap_or_else(|| manager.shared_cpus(settings)));
 }
 
 /// Sets the cpuset of each running container to its exclusive CPUs or the shared pool. The next call retries failures.
@@ -221,7 +225,7 @@ pub async fn reconcile(deps: &dyn CpuManagerDeps) {
     let Some(manager) = deps.cpu_manager() else { return };
     let mut applied = manager.applied.lock().await;
     let Ok(list) = deps.cri().list_containers(ListContainersRequest::default()).await else { return };
-    let (shared, before) = (manager.shared(deps.settings()), std::mem::take(&mut *applied));
+    let (shared, before) = (manager.shared_cpus(deps.settings()), std::mem::take(&mut *applied));
     for container in list.containers.iter().filter(|container| container.state() == ContainerState::ContainerRunning) {
         let [Some(uid), Some(name)] = [labels::POD_UID, labels::CONTAINER_NAME].map(|key| container.labels.get(key))
         else {
@@ -252,7 +256,8 @@ mod tests {
 
     #[test]
     fn a_newly_reserved_cpu_stays_exclusive() {
-        let pool = |assigned: Set, strict| Vec::from_iter(shared_pool(&[0, 2].into(), &[1].into(), &assigned, strict));
+        let pool =
+            |assigned: CpuSet, strict| Vec::from_iter(shared_pool(&[0, 2].into(), &[1].into(), &assigned, strict));
         assert_eq!(pool([1].into(), false), [0, 2]);
         assert_eq!(pool([2].into(), false), [0, 1]);
         assert_eq!(pool([2].into(), true), [0]);

@@ -10,7 +10,7 @@ use kubelet_common::checkpoint::{self, BOOT_ID, Checkpoint};
 use kubelet_common::dependencies;
 use kubelet_common::deps::{HasLocks, HasSettings};
 use kubelet_config::settings::Settings;
-use podsync::devices::{DeviceRequest, choose, requests};
+use podsync::devices::{DeviceRequest, requests, select_devices};
 use podsync::pod as spec;
 use serde::{Deserialize, Serialize};
 use tokio::sync::OwnedMutexGuard;
@@ -62,7 +62,7 @@ fn read_allocations(settings: &Settings, pod: &Pod) -> Option<Vec<ContainerDevic
 }
 
 /// Adds the device health that device plugins and DRA drivers report to each container's status (KEP-4680).
-pub fn add_health(settings: &Settings, plugins: &Plugins, pod: &Pod, status: &mut PodStatus) {
+pub fn add_device_health(settings: &Settings, plugins: &Plugins, pod: &Pod, status: &mut PodStatus) {
     let allocations = if requests(pod).is_empty() { None } else { read_allocations(settings, pod) };
     let resource_status = |allocation: &ContainerDevices| {
         let known =
@@ -83,7 +83,7 @@ pub fn add_health(settings: &Settings, plugins: &Plugins, pod: &Pod, status: &mu
 }
 
 /// The device IDs of a container, by resource name.
-pub(crate) fn assigned(settings: &Settings, pod: &Pod, container: &str) -> Vec<(String, Vec<String>)> {
+pub(crate) fn assigned_devices(settings: &Settings, pod: &Pod, container: &str) -> Vec<(String, Vec<String>)> {
     let own =
         read_allocations(settings, pod).into_iter().flatten().filter(|allocation| allocation.container == container);
     own.map(|allocation| (allocation.resource, allocation.ids)).collect()
@@ -109,7 +109,7 @@ impl DevicePool {
     }
 
     /// Returns the plugin if it is registered and has `count` devices left.
-    fn check(&self, name: &str, count: u64) -> Result<&Plugin, String> {
+    fn check_available(&self, name: &str, count: u64) -> Result<&Plugin, String> {
         let plugin = self.plugin.as_deref().ok_or_else(|| format!("the device plugin for {name} is not registered"))?;
         let available = (self.free.len() + self.reusable.len()) as u64;
         (count <= available).then_some(plugin).ok_or_else(|| {
@@ -129,14 +129,14 @@ impl DevicePool {
 }
 
 /// The allocation of one pod's devices. Other pods wait until it is committed or dropped.
-pub(crate) struct Transaction<'a> {
+pub(crate) struct DeviceTransaction<'a> {
     requests: Vec<DeviceRequest<'a>>,
     pools: BTreeMap<&'a str, DevicePool>,
     allocations: Vec<ContainerDevices>,
     _lock: OwnedMutexGuard<()>,
 }
 
-impl<'a> Transaction<'a> {
+impl<'a> DeviceTransaction<'a> {
     /// Returns `None` if the pod needs no devices or already has them.
     pub async fn begin(deps: &dyn DeviceManagerDeps, pod: &'a Pod) -> Option<Self> {
         let (mut requests, resources) = (requests(pod), &deps.plugins().devices);
@@ -164,21 +164,21 @@ impl<'a> Transaction<'a> {
     pub fn hints(&self, entries: &[ContainerEntry<'_>], machine: Mask) -> Result<Vec<Hints>, String> {
         let mut hints = Vec::new();
         for (name, pool) in &self.pools {
-            let count = numa::peak(entries, |container| {
+            let count = numa::peak_request(entries, |container| {
                 let request = self.requests.iter().find(|it| it.resource == *name && it.container == container.name);
                 request.map_or(0, |request| request.count as u64)
             });
-            pool.check(name, count)?;
+            pool.check_available(name, count)?;
             let all = Vec::from_iter(pool.locations.values().map(|location| location & machine));
             let locate = |ids: &[String]| Vec::from_iter(ids.iter().map(|id| pool.location(id) & machine));
             if count > 0 && all.iter().any(|location| *location != 0) {
-                hints.push(Hints::of_units(count, &all, &locate(&pool.free), &locate(&pool.reusable)));
+                hints.push(Hints::for_cpus_or_devices(count, &all, &locate(&pool.free), &locate(&pool.reusable)));
             }
         }
         Ok(hints)
     }
 
-    pub async fn take(&mut self, entry: ContainerEntry<'_>, affinity: Mask) -> Result<(), String> {
+    pub async fn assign_devices(&mut self, entry: ContainerEntry<'_>, affinity: Mask) -> Result<(), String> {
         for request in &self.requests {
             if request.container != entry.container.name {
                 continue;
@@ -200,13 +200,13 @@ impl<'a> Transaction<'a> {
 
 async fn allocate(pool: &DevicePool, request: &DeviceRequest<'_>, affinity: Mask) -> Result<ContainerDevices, String> {
     let (name, count) = (request.resource, request.count);
-    let plugin = pool.check(name, count as u64)?;
+    let plugin = pool.check_available(name, count as u64)?;
     let (required, optional) = pool.candidates(count, affinity);
     let preferred = match (required.len() + 1..required.len() + optional.len()).contains(&count) {
         true => preferred(plugin, count, &required, &optional).await?,
         false => Vec::new(),
     };
-    let ids = choose(count, &required, &optional, &preferred).expect("the pool has enough devices");
+    let ids = select_devices(count, &required, &optional, &preferred).expect("the pool has enough devices");
     let message = AllocateRequest { container_requests: vec![ContainerAllocateRequest { devices_ids: ids.clone() }] };
     let response = call(CALL_TIMEOUT, plugin.client.clone().allocate(message)).await?;
     let allocate_response =

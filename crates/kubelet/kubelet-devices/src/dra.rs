@@ -57,7 +57,7 @@ impl Checkpoint for ClaimState {
 }
 
 impl ClaimState {
-    fn claims(&self) -> Vec<Claim> {
+    fn request_claims(&self) -> Vec<Claim> {
         vec![Claim { namespace: self.namespace.clone(), uid: self.uid.clone(), name: self.name.clone() }]
     }
 
@@ -116,7 +116,7 @@ pub(crate) async fn prepare(deps: &dyn DraDeps, pod: &Pod, force: bool) -> Resul
         checkpoint::write(&dir, entry, &state)?;
         let mut devices = Vec::new();
         for (name, client) in state.drivers.iter().zip(clients) {
-            let request = NodePrepareResourcesRequest { claims: state.claims() };
+            let request = NodePrepareResourcesRequest { claims: state.request_claims() };
             let mut response = match client {
                 Driver::V1(mut client) => call(CALL_TIMEOUT, client.node_prepare_resources(request)).await?,
                 Driver::V1Beta1(mut client) => call(CALL_TIMEOUT, client.node_prepare_resources(request)).await?,
@@ -211,7 +211,7 @@ pub(crate) fn health(settings: &Settings, plugins: &Plugins, pod: &Pod, containe
 }
 
 /// A container's claims for the pod resources API. As upstream, each lists the devices of all its requests.
-pub(crate) fn assigned(settings: &Settings, pod: &Pod, container: &Container) -> Vec<DynamicResource> {
+pub(crate) fn assigned_claims(settings: &Settings, pod: &Pod, container: &Container) -> Vec<DynamicResource> {
     let resource = |(driver, device): (&str, &Device)| ClaimResource {
         cdi_devices: device.cdi_device_ids.iter().map(|name| CdiDevice { name: name.clone() }).collect(),
         driver_name: driver.to_owned(),
@@ -247,7 +247,7 @@ pub async fn release(deps: &dyn DraDeps, uid: &str) -> Result<(), String> {
         let users = checkpoint::read_all_pods::<ClaimState>(&deps.settings().pods_dir());
         let is_last = users.iter().filter(|other| other.uid == state.uid).count() <= 1;
         for name in state.drivers.iter().filter(|_| is_last) {
-            let request = NodeUnprepareResourcesRequest { claims: state.claims() };
+            let request = NodeUnprepareResourcesRequest { claims: state.request_claims() };
             let mut response = match driver(deps.plugins(), name)? {
                 Driver::V1(mut client) => call(CALL_TIMEOUT, client.node_unprepare_resources(request)).await?,
                 Driver::V1Beta1(mut client) => call(CALL_TIMEOUT, client.node_unprepare_resources(request)).await?,

@@ -20,7 +20,7 @@ use serde::{Deserialize, Serialize};
 use tokio::sync::OwnedMutexGuard;
 
 use crate::numa::hints::Hints;
-use crate::numa::memory::{Amounts, Block, Capacity, MEMORY, Pool};
+use crate::numa::memory::{Amounts, Capacity, MEMORY, MemoryBlock, Pool};
 use crate::numa::sysfs::Node;
 use crate::numa::{self, ContainerEntry, Mask};
 
@@ -28,7 +28,7 @@ const CHECKPOINT_NAME: &str = "all";
 const INSUFFICIENT_MEMORY: &str = "no NUMA nodes with enough memory available";
 
 #[derive(Deserialize, Serialize)]
-struct PodMemory(Vec<Block>);
+struct PodMemory(Vec<MemoryBlock>);
 
 impl Checkpoint for PodMemory {
     const FOLDER: &str = "memory";
@@ -99,14 +99,14 @@ pub fn check_resize(settings: &Settings, resize_request: &ResizeRequest) -> Opti
     .then(|| Reason::new("Infeasible", message))
 }
 
-pub(crate) fn assigned(settings: &Settings, pod: &Pod, container: &str) -> Option<Block> {
+pub(crate) fn assigned_memory(settings: &Settings, pod: &Pod, container: &str) -> Option<MemoryBlock> {
     let blocks = is_enabled(settings).then(|| read_checkpoint(settings, pod))??.0;
     blocks.into_iter().find(|block| block.container == container)
 }
 
 pub(crate) fn configure_container(settings: &Settings, pod: &Pod, container: &str, config: &mut ContainerConfig) {
     let resources = config.linux.as_mut().and_then(|linux| linux.resources.as_mut());
-    if let Some((block, resources)) = assigned(settings, pod, container).zip(resources) {
+    if let Some((block, resources)) = assigned_memory(settings, pod, container).zip(resources) {
         resources.cpuset_mems = cpus::format(&numa::nodes(block.nodes).collect());
     }
 }
@@ -116,12 +116,12 @@ pub(crate) fn release(pod_dir: &Path) -> Result<(), String> {
 }
 
 /// The allocation of one pod's memory. Other pods wait until it is committed or dropped.
-pub(crate) struct Transaction<'a> {
+pub(crate) struct MemoryTransaction<'a> {
     pool: Pool<'a>,
     _lock: OwnedMutexGuard<()>,
 }
 
-impl<'a> Transaction<'a> {
+impl<'a> MemoryTransaction<'a> {
     /// Returns `None` if the pod needs no pinned memory or already has it.
     pub async fn begin(settings: &Settings, locks: &KeyedMutex, capacity: &'a Capacity, pod: &Pod) -> Option<Self> {
         if !needs_pinning(settings, pod) || read_checkpoint(settings, pod).is_some() {
@@ -136,15 +136,20 @@ impl<'a> Transaction<'a> {
     /// Fails if the whole machine has too little free memory.
     pub fn hints(&self, entries: &[ContainerEntry<'_>]) -> Result<Hints, String> {
         let names: BTreeSet<_> = entries.iter().flat_map(|entry| request(entry.container).into_keys()).collect();
-        let peak = |name: &str| numa::peak(entries, |container| request(container).remove(name).unwrap_or(0));
+        let peak = |name: &str| numa::peak_request(entries, |container| request(container).remove(name).unwrap_or(0));
         let total = names.iter().map(|name| (name.clone(), peak(name))).collect();
         self.pool.has_room(&total, Mask::MAX).then(|| self.pool.hints(&total)).ok_or(INSUFFICIENT_MEMORY.to_owned())
     }
 
-    pub fn take(&mut self, entry: ContainerEntry<'_>, affinity: Mask) -> Result<(), String> {
+    pub fn assign_memory(&mut self, entry: ContainerEntry<'_>, affinity: Mask) -> Result<(), String> {
         let amounts = request(entry.container);
-        let nodes = self.pool.choose(&amounts, affinity).ok_or(INSUFFICIENT_MEMORY)?;
-        self.pool.own.push(Block { container: entry.container.name.clone(), nodes, amounts, is_init: entry.is_init });
+        let nodes = self.pool.choose_numa_nodes(&amounts, affinity).ok_or(INSUFFICIENT_MEMORY)?;
+        self.pool.own.push(MemoryBlock {
+            container: entry.container.name.clone(),
+            nodes,
+            amounts,
+            is_init: entry.is_init,
+        });
         Ok(())
     }
 

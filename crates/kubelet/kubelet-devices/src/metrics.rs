@@ -6,12 +6,12 @@ use prometheus_client::registry::Registry;
 
 /// Counts attempts, and those that failed.
 #[derive(Default)]
-pub(crate) struct Attempts {
+pub(crate) struct AttemptCounters {
     pub requests: Counter,
     pub errors: Counter,
 }
 
-impl Attempts {
+impl AttemptCounters {
     pub fn count<T, E>(&self, result: Result<T, E>) -> Result<T, E> {
         self.requests.inc();
         self.errors.inc_by(result.is_err().into());
@@ -22,16 +22,16 @@ impl Attempts {
 /// Counters with upstream's names.
 #[derive(Default)]
 pub struct Metrics {
-    pub(crate) cpu: Attempts,
-    pub(crate) memory: Attempts,
-    pub(crate) topology: Attempts,
+    pub(crate) cpu: AttemptCounters,
+    pub(crate) memory: AttemptCounters,
+    pub(crate) topology: AttemptCounters,
     pub(crate) pod_resources: Family<[(&'static str, &'static str); 1], Counter>,
 }
 
 impl Metrics {
     /// Exports the counters through `registry`.
     pub fn register(&self, registry: &mut Registry) {
-        for (name, subject, Attempts { requests, errors }) in [
+        for (name, subject, AttemptCounters { requests, errors }) in [
             ("cpu_manager_pinning", "exclusive CPU allocations", &self.cpu),
             ("memory_manager_pinning", "pinned memory allocations", &self.memory),
             ("topology_manager_admission", "NUMA alignments", &self.topology),

@@ -70,7 +70,7 @@ impl Watcher {
 
     async fn scan(&mut self, first_attempt: &mpsc::Sender<()>) {
         let mut found = BTreeMap::new();
-        self.sockets(&self.dir, &mut found);
+        self.watch_and_list_sockets(&self.dir, &mut found);
         let gone = self.known.extract_if(.., |socket, (identity, _)| found.get(socket) != Some(identity));
         for (socket, (_, task)) in gone.collect::<Vec<_>>() {
             task.abort();
@@ -83,7 +83,7 @@ impl Watcher {
         }
     }
 
-    fn sockets(&self, dir: &Path, found: &mut BTreeMap<PathBuf, SocketIdentity>) {
+    fn watch_and_list_sockets(&self, dir: &Path, found: &mut BTreeMap<PathBuf, SocketIdentity>) {
         let changes = AddWatchFlags::IN_CREATE | AddWatchFlags::IN_DELETE | AddWatchFlags::IN_MOVE;
         if let Err(error) = self.inotify.add_watch(dir, changes) {
             tracing::warn!(%error, dir = %dir.display(), "failed to watch plugin registration directory");
@@ -91,7 +91,7 @@ impl Watcher {
         let entries = std::fs::read_dir(dir).into_iter().flatten().flatten();
         for entry in entries.filter(|entry| !entry.file_name().as_encoded_bytes().starts_with(b".")) {
             match entry.metadata() {
-                Ok(is) if is.is_dir() => self.sockets(&entry.path(), found),
+                Ok(is) if is.is_dir() => self.watch_and_list_sockets(&entry.path(), found),
                 Ok(is) if is.file_type().is_socket() => {
                     found.insert(entry.path(), (is.ino(), is.mtime(), is.mtime_nsec()));
                 }
@@ -118,32 +118,32 @@ async fn register_with_retries(deps: Arc<dyn DraDeps>, socket: PathBuf, first_at
         pause = (pause * 2).min(RETRY_MAX);
     };
     tracing::info!(kind = info.r#type, name = info.name, "plugin registered");
-    deps.plugins().changed();
+    deps.plugins().notify_changed();
     drop(first_attempt);
     if info.r#type == "DevicePlugin" {
-        device_plugin::follow(deps.settings(), deps.plugins(), &info.name, endpoint(&info, &socket)).await;
+        device_plugin::watch_devices(deps.settings(), deps.plugins(), &info.name, endpoint(&info, &socket)).await;
     } else if info.r#type == "DRAPlugin" {
-        Box::pin(follow_dra_driver(&deps, &socket, &info)).await;
+        Box::pin(monitor_dra_driver(&deps, &socket, &info)).await;
     }
 }
 
 /// Follows a registered DRA driver's device health, and unregisters the driver while its endpoint is unreachable.
-async fn follow_dra_driver(deps: &Arc<dyn DraDeps>, socket: &Path, info: &PluginInfo) {
+async fn monitor_dra_driver(deps: &Arc<dyn DraDeps>, socket: &Path, info: &PluginInfo) {
     let endpoint = endpoint(info, socket);
     loop {
         let health = async {
-            dra_health::follow(deps.plugins(), info, socket, endpoint).await;
+            dra_health::track_health(deps.plugins(), info, socket, endpoint).await;
             std::future::pending().await
         };
         let error = tokio::select! { error = liveness::unreachable(endpoint) => error, never = health => never };
         tracing::warn!(%error, driver = info.name, "DRA driver is unreachable");
         unregister(deps, socket);
-        liveness::reachable(endpoint).await;
+        liveness::wait_until_reachable(endpoint).await;
         if let Err(error) = add_plugin(deps.plugins(), socket, info).await {
             return tracing::warn!(error, driver = info.name, "failed to register DRA driver again");
         }
         tracing::info!(driver = info.name, "DRA driver is reachable again");
-        deps.plugins().changed();
+        deps.plugins().notify_changed();
     }
 }
 
@@ -220,7 +220,7 @@ fn unregister(deps: &Arc<dyn DraDeps>, socket: &Path) {
         deps.plugins().health_changes.notify_one();
         dra::driver_unregistered(deps.clone(), name);
     }
-    deps.plugins().changed();
+    deps.plugins().notify_changed();
 }
 
 #[cfg(test)]
@@ -279,7 +279,7 @@ mod tests {
         };
         tokio::select! {
             checked = tokio::time::timeout(Duration::from_secs(60), checks) => checked?,
-            () = Box::pin(follow_dra_driver(&deps, &socket, &info)) => anyhow::bail!("the driver is no longer followed"),
+            () = Box::pin(monitor_dra_driver(&deps, &socket, &info)) => anyhow::bail!("the driver is no longer followed"),
         }
     }
 }

@@ -25,7 +25,7 @@ pub fn handle(deps: &dyn TopologyDeps, pods: &[Arc<Pod>], path: &str, request: &
     match path {
         // The v1alpha1 messages are a subset of v1.
         "/v1.PodResourcesLister/List" | "/v1alpha1.PodResourcesLister/List" => {
-            let pod_resources = pods.iter().map(|pod| of_pod(deps, pod)).collect();
+            let pod_resources = pods.iter().map(|pod| resources_of_pod(deps, pod)).collect();
             Ok(ListPodResourcesResponse { pod_resources }.encode_to_vec())
         }
         "/v1.PodResourcesLister/Get" => {
@@ -33,33 +33,33 @@ pub fn handle(deps: &dyn TopologyDeps, pods: &[Arc<Pod>], path: &str, request: &
                 GetPodResourcesRequest::decode(request).map_err(|error| Status::invalid_argument(error.to_string()))?;
             let pod = pods.iter().find(|pod| spec::name(pod) == name && spec::namespace(pod) == namespace);
             let pod = pod.ok_or_else(|| Status::unknown(format!("pod {name} in namespace {namespace} not found")))?;
-            Ok(GetPodResourcesResponse { pod_resources: Some(of_pod(deps, pod)) }.encode_to_vec())
+            Ok(GetPodResourcesResponse { pod_resources: Some(resources_of_pod(deps, pod)) }.encode_to_vec())
         }
         "/v1.PodResourcesLister/GetAllocatableResources" => Ok(allocatable(deps).encode_to_vec()),
         _ => Err(Status::unimplemented(format!("unknown method {path}"))),
     }
 }
 
-fn of_pod(deps: &dyn TopologyDeps, pod: &Pod) -> PodResources {
+fn resources_of_pod(deps: &dyn TopologyDeps, pod: &Pod) -> PodResources {
     let long_running = numa::containers_in_start_order(pod).into_iter().filter(|entry| !entry.is_init);
     PodResources {
         name: spec::name(pod).to_owned(),
         namespace: spec::namespace(pod).to_owned(),
-        containers: long_running.map(|entry| of_container(deps, pod, entry.container)).collect(),
+        containers: long_running.map(|entry| resources_of_container(deps, pod, entry.container)).collect(),
     }
 }
 
-fn of_container(deps: &dyn TopologyDeps, pod: &Pod, container: &Container) -> ContainerResources {
+fn resources_of_container(deps: &dyn TopologyDeps, pod: &Pod, container: &Container) -> ContainerResources {
     let (settings, name) = (deps.settings(), &container.name);
     let cpus = deps.cpu_manager().and_then(|_| cpu_manager::exclusive_cpus(settings, spec::uid(pod), name));
-    let block = memory_manager::assigned(settings, pod, name);
-    let assigned = device_manager::assigned(settings, pod, name);
+    let block = memory_manager::assigned_memory(settings, pod, name);
+    let assigned = device_manager::assigned_devices(settings, pod, name);
     ContainerResources {
         name: name.clone(),
         devices: assigned.into_iter().flat_map(|(resource, ids)| devices(deps, &resource, ids)).collect(),
         cpu_ids: cpus.into_iter().flatten().map(i64::from).collect(),
         memory: block.iter().flat_map(|block| memory(&block.amounts, block.nodes)).collect(),
-        dynamic_resources: dra::assigned(settings, pod, container),
+        dynamic_resources: dra::assigned_claims(settings, pod, container),
     }
 }
 
@@ -72,7 +72,7 @@ fn allocatable(deps: &dyn TopologyDeps) -> AllocatableResourcesResponse {
     AllocatableResourcesResponse {
         devices: plugins.devices.counts().keys().flat_map(healthy).collect(),
         cpu_ids: deps.cpu_manager().iter().flat_map(|manager| manager.allocatable()).map(i64::from).collect(),
-        memory: plugins.numa.memory.iter().flat_map(|(id, amounts)| memory(amounts, numa::bit(*id))).collect(),
+        memory: plugins.numa.memory.iter().flat_map(|(id, amounts)| memory(amounts, numa::node_mask(*id))).collect(),
     }
 }
 

@@ -31,7 +31,7 @@ type Failure = (&'static str, String);
 /// Reads the NUMA nodes if a policy needs them, and returns an empty plugin registry for this machine.
 ///
 /// Fails if the machine has too many NUMA nodes, or `reservedMemory` does not match it.
-pub fn discover(settings: &Settings) -> anyhow::Result<Plugins> {
+pub fn discover_topology(settings: &Settings) -> anyhow::Result<Plugins> {
     let config = &settings.config;
     let aligns = config.topology_manager_policy != TopologyPolicy::None;
     if !aligns && config.memory_manager_policy == MemoryPolicy::None {
@@ -48,7 +48,7 @@ pub fn discover(settings: &Settings) -> anyhow::Result<Plugins> {
         nodes.len()
     );
     let numa = Machine {
-        nodes: numa::union(nodes.keys().copied().map(numa::bit)),
+        nodes: numa::union(nodes.keys().copied().map(numa::node_mask)),
         memory: memory_manager::capacity(settings, &nodes).context("reservedMemory")?,
         distances: nodes
             .into_iter()
@@ -65,9 +65,9 @@ fn retryable_failure(why: String) -> Failure {
 
 /// The resources that a pod still needs. They are locked in this order.
 struct PendingAllocation<'a> {
-    devices: Option<device_manager::Transaction<'a>>,
-    cpus: Option<cpu_manager::Transaction<'a>>,
-    memory: Option<memory_manager::Transaction<'a>>,
+    devices: Option<device_manager::DeviceTransaction<'a>>,
+    cpus: Option<cpu_manager::CpuTransaction<'a>>,
+    memory: Option<memory_manager::MemoryTransaction<'a>>,
 }
 
 impl PendingAllocation<'_> {
@@ -78,7 +78,7 @@ impl PendingAllocation<'_> {
         Ok(all)
     }
 
-    fn align(
+    fn choose_affinity(
         &self,
         entries: &[ContainerEntry<'_>],
         policy: TopologyPolicy,
@@ -89,14 +89,14 @@ impl PendingAllocation<'_> {
     }
 
     async fn take(&mut self, entry: ContainerEntry<'_>, affinity: Mask, metrics: &Metrics) -> Result<(), String> {
-        if let Some(cpus) = self.cpus.as_mut().filter(|_| cpu_manager::count(entry.container) > 0) {
-            metrics.cpu.count(cpus.take(entry, affinity))?;
+        if let Some(cpus) = self.cpus.as_mut().filter(|_| cpu_manager::exclusive_cpu_count(entry.container) > 0) {
+            metrics.cpu.count(cpus.assign_cpus(entry, affinity))?;
         }
         if let Some(memory) = &mut self.memory {
-            metrics.memory.count(memory.take(entry, affinity))?;
+            metrics.memory.count(memory.assign_memory(entry, affinity))?;
         }
         if let Some(devices) = &mut self.devices {
-            devices.take(entry, affinity).await?;
+            devices.assign_devices(entry, affinity).await?;
         }
         Ok(())
     }
@@ -113,7 +113,7 @@ fn pinned_numa_nodes(deps: &dyn TopologyDeps, pod: &Pod, entries: &[ContainerEnt
     numa::union(entries.iter().flat_map(|entry| {
         let name = &entry.container.name;
         let cpus = deps.cpu_manager().zip(cpu_manager::exclusive_cpus(deps.settings(), spec::uid(pod), name));
-        let memory = memory_manager::assigned(deps.settings(), pod, name).map(|block| block.nodes);
+        let memory = memory_manager::assigned_memory(deps.settings(), pod, name).map(|block| block.nodes);
         cpus.into_iter().flat_map(|(manager, cpus)| manager.numa_nodes(&cpus)).chain(memory)
     }))
 }
@@ -122,9 +122,9 @@ fn pinned_numa_nodes(deps: &dyn TopologyDeps, pod: &Pod, entries: &[ContainerEnt
 pub(crate) async fn allocate(deps: &dyn TopologyDeps, pod: &Pod, for_new_sandbox: bool) -> Result<(), Failure> {
     let (settings, machine, metrics) = (deps.settings(), &deps.plugins().numa, &deps.plugins().metrics);
     let mut pending = PendingAllocation {
-        devices: device_manager::Transaction::begin(deps, pod).await,
-        cpus: cpu_manager::Transaction::begin(deps, pod).await,
-        memory: memory_manager::Transaction::begin(settings, deps.locks(), &machine.memory, pod).await,
+        devices: device_manager::DeviceTransaction::begin(deps, pod).await,
+        cpus: cpu_manager::CpuTransaction::begin(deps, pod).await,
+        memory: memory_manager::MemoryTransaction::begin(settings, deps.locks(), &machine.memory, pod).await,
     };
     if let PendingAllocation { devices: None, cpus: None, memory: None } = pending {
         return Ok(());
@@ -140,8 +140,8 @@ pub(crate) async fn allocate(deps: &dyn TopologyDeps, pod: &Pod, for_new_sandbox
     for group in entries.chunks(group_size) {
         let affinity = match (policy, pinned_numa_nodes(deps, pod, group)) {
             (TopologyPolicy::None, _) => 0,
-            (_, 0) if for_new_sandbox => metrics.topology.count(pending.align(group, policy, machine))?,
-            (_, 0) => pending.align(group, TopologyPolicy::BestEffort, machine)?,
+            (_, 0) if for_new_sandbox => metrics.topology.count(pending.choose_affinity(group, policy, machine))?,
+            (_, 0) => pending.choose_affinity(group, TopologyPolicy::BestEffort, machine)?,
             (_, nodes) => nodes,
         };
         for entry in group {

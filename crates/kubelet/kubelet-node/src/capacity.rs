@@ -20,7 +20,7 @@ fn disk_bytes(settings: &Settings) -> anyhow::Result<i64> {
     i64::try_from(stat.blocks() * stat.fragment_size()).context("filesystem capacity of --root-dir overflows int64")
 }
 
-pub fn machine(settings: &Settings) -> anyhow::Result<Machine> {
+pub fn discover_machine(settings: &Settings) -> anyhow::Result<Machine> {
     // All online CPUs count, not this process's affinity, which is often restricted to a few.
     let cpus = podsync::cpus::parse(&read_trimmed("/sys/devices/system/cpu/online")).map_or(0, |online| online.len());
     ensure!(cpus > 0, "failed to read the CPU count from /sys/devices/system/cpu/online");
@@ -38,7 +38,7 @@ pub fn machine(settings: &Settings) -> anyhow::Result<Machine> {
     .into();
     capacity.extend(huge_pages());
     capacity.retain(|name, _| name != "ephemeral-storage" || settings.config.local_storage_capacity_isolation);
-    let enforced = enforced(&capacity, settings)?;
+    let enforced = capacity_minus_reserved(&capacity, settings)?;
     let allocatable = allocatable(&enforced, &capacity, settings)?;
     let ips = match settings.node_ips[..] {
         [] => vec![default_ip(false).or_else(|_| default_ip(true))?],
@@ -49,7 +49,7 @@ pub fn machine(settings: &Settings) -> anyhow::Result<Machine> {
 }
 
 /// Subtracts `kubeReserved` and `systemReserved`.
-fn enforced(capacity: &ResourceList, settings: &Settings) -> anyhow::Result<ResourceList> {
+fn capacity_minus_reserved(capacity: &ResourceList, settings: &Settings) -> anyhow::Result<ResourceList> {
     let reserved = |name: &str| -> i64 {
         [&settings.config.kube_reserved, &settings.config.system_reserved]
             .into_iter()
@@ -57,7 +57,7 @@ fn enforced(capacity: &ResourceList, settings: &Settings) -> anyhow::Result<Reso
             .map(|text| quantity::milli(&Quantity(text.clone())))
             .sum()
     };
-    subtract(capacity, reserved, "kubeReserved and systemReserved")
+    subtract_reserved(capacity, reserved, "kubeReserved and systemReserved")
 }
 
 /// Subtracts the hard eviction thresholds from `enforced`, so that pods which use all of allocatable cause no pressure.
@@ -74,10 +74,10 @@ fn allocatable(enforced: &ResourceList, capacity: &ResourceList, settings: &Sett
     let huge: i64 =
         capacity.iter().filter(|(name, _)| name.starts_with(HUGE_PAGES)).map(|(_, all)| quantity::milli(all)).sum();
     let threshold = |name: &str| threshold(name).saturating_add(if name == "memory" { huge } else { 0 });
-    subtract(enforced, threshold, "kubeReserved, systemReserved, evictionHard and huge pages")
+    subtract_reserved(enforced, threshold, "kubeReserved, systemReserved, evictionHard and huge pages")
 }
 
-fn subtract(list: &ResourceList, milli: impl Fn(&str) -> i64, what: &str) -> anyhow::Result<ResourceList> {
+fn subtract_reserved(list: &ResourceList, milli: impl Fn(&str) -> i64, what: &str) -> anyhow::Result<ResourceList> {
     let mut left = ResourceList::new();
     for (name, total) in list {
         let taken = milli(name);

@@ -30,11 +30,11 @@ type FileStamp = (Option<SystemTime>, u64);
 
 /// Caches each plugin's supported versions until its file changes.
 #[derive(Default)]
-pub struct Plugins(Mutex<BTreeMap<PathBuf, (FileStamp, PluginSupport)>>);
+pub struct PluginVersionCache(Mutex<BTreeMap<PathBuf, (FileStamp, PluginSupport)>>);
 
-impl Plugins {
+impl PluginVersionCache {
     /// Describes why pods cannot get a network. `cni_config` is that entry of containerd's verbose status.
-    pub async fn problem(&self, cni_config: &str) -> Option<String> {
+    pub async fn find_network_problem(&self, cni_config: &str) -> Option<String> {
         let config: Value = serde_json::from_str(cni_config).ok()?;
         let network = config["Networks"].as_array()?.iter().find(|network| network["Config"]["Name"] == NETWORK)?;
         let version = &network["Config"]["CNIVersion"];
@@ -44,7 +44,7 @@ impl Plugins {
             let Some(path) = paths.find(|path| path.try_exists().unwrap_or(true)) else {
                 return Some(format!("CNI plugin {name} is missing from {}", dirs.join(", ")));
             };
-            match self.support(&path).await {
+            match self.supported_versions(&path).await {
                 PluginSupport::Versions(versions) if !versions.contains(version) => {
                     return Some(format!("CNI plugin {} does not support cniVersion {version}", path.display()));
                 }
@@ -55,7 +55,7 @@ impl Plugins {
         None
     }
 
-    async fn support(&self, path: &Path) -> PluginSupport {
+    async fn supported_versions(&self, path: &Path) -> PluginSupport {
         let Ok(file) = path.metadata() else { return PluginSupport::Unknown };
         let stamp = (file.modified().ok(), file.len());
         let known = self.0.lock().get(path).filter(|known| known.0 == stamp).cloned();
@@ -89,15 +89,15 @@ mod tests {
 
     #[tokio::test]
     async fn only_a_definite_fault_of_our_network_is_a_problem() -> std::io::Result<()> {
-        let (dir, plugins) = (tempfile::tempdir()?, Plugins::default());
+        let (dir, plugins) = (tempfile::tempdir()?, PluginVersionCache::default());
         let problem = async |name: &str, version: &str| {
             let networks = json!([{"Config": {"Name": name, "CNIVersion": version}}]);
             let config = json!({"PluginDirs": ["/nonexistent", dir.path()], "Networks": networks});
-            plugins.problem(&config.to_string()).await.unwrap_or_default()
+            plugins.find_network_problem(&config.to_string()).await.unwrap_or_default()
         };
         assert!(problem(NETWORK, "0.4.0").await.contains("bridge is missing"));
         assert_eq!(problem("calico", "0.4.0").await, "");
-        assert_eq!(plugins.problem("null").await, None);
+        assert_eq!(plugins.find_network_problem("null").await, None);
         for name in PLUGINS {
             std::os::unix::fs::symlink("/bin/false", dir.path().join(name))?;
         }

@@ -10,7 +10,7 @@ use kube::api::{Api, Patch, PatchParams, PostParams};
 use kubelet_devices::plugins::wire::csi::NodeGetInfoResponse as Info;
 use serde_json::json;
 
-const NODE_IDS: &str = "csi.volume.kubernetes.io/nodeid";
+const NODE_ID_ANNOTATION: &str = "csi.volume.kubernetes.io/nodeid";
 /// The CSINode annotation that lists the in-tree plugins whose volumes this node mounts through CSI.
 const MIGRATED_PLUGINS: &str = "storage.alpha.kubernetes.io/migrated-plugins";
 
@@ -21,7 +21,7 @@ fn topology(info: &Info) -> BTreeMap<&String, &String> {
     info.accessible_topology.iter().flat_map(|topology| &topology.segments).collect()
 }
 
-fn entry((name, info): (&String, &Info)) -> CSINodeDriver {
+fn driver_entry((name, info): (&String, &Info)) -> CSINodeDriver {
     let most = i32::try_from(info.max_volumes_per_node).unwrap_or(i32::MAX);
     CSINodeDriver {
         name: name.clone(),
@@ -36,17 +36,17 @@ pub async fn publish(client: &kube::Client, node: &Node, drivers: &Drivers) -> k
     let name = node.metadata.name.as_deref().unwrap_or_default();
     let ids: BTreeMap<_, _> = drivers.iter().map(|(driver, info)| (driver, &info.node_id)).collect();
     let ids = (!ids.is_empty()).then(|| json!(ids).to_string());
-    if ids.is_some() || node.metadata.annotations.as_ref().is_some_and(|all| all.contains_key(NODE_IDS)) {
+    if ids.is_some() || node.metadata.annotations.as_ref().is_some_and(|all| all.contains_key(NODE_ID_ANNOTATION)) {
         // An existing label is never overwritten, because volumes may have an affinity to it.
         let is_new = |(key, _): &(&String, _)| node.metadata.labels.as_ref().is_none_or(|all| !all.contains_key(*key));
         let labels: BTreeMap<_, _> = drivers.values().flat_map(topology).filter(is_new).collect();
-        let patch = json!({"metadata": {"labels": labels, "annotations": {NODE_IDS: ids}}});
+        let patch = json!({"metadata": {"labels": labels, "annotations": {NODE_ID_ANNOTATION: ids}}});
         Api::<Node>::all(client.clone()).patch(name, &PatchParams::default(), &Patch::Merge(patch)).await?;
     }
-    list(&Api::all(client.clone()), node, drivers.iter().map(entry).collect()).await
+    write_csi_node(&Api::all(client.clone()), node, drivers.iter().map(driver_entry).collect()).await
 }
 
-async fn list(api: &Api<CSINode>, node: &Node, wanted: Vec<CSINodeDriver>) -> kube::Result<()> {
+async fn write_csi_node(api: &Api<CSINode>, node: &Node, wanted: Vec<CSINodeDriver>) -> kube::Result<()> {
     let (name, post) = (node.metadata.name.as_deref().unwrap_or_default(), PostParams::default());
     let owners = Some(node.owner_ref(&()).into_iter().collect());
     let Some(mut known) = api.get_opt(name).await? else {

@@ -119,7 +119,7 @@ async fn enforce_storage_limits(deps: &dyn EvictionDeps, pods: &Pods) {
         for container in stats.get(uid).into_iter().flat_map(|usage| &usage.containers) {
             *usage.containers.entry(container.name.clone()).or_default() += container.disk;
         }
-        if let Some((reason, entry)) = disk_limits::exceeded(&pod, &usage).zip(pods.get(uid))
+        if let Some((reason, entry)) = disk_limits::eviction_reason(&pod, &usage).zip(pods.get(uid))
             && entry.eviction().is_none()
         {
             deps.events().pod(&pod, Type::Warning, &reason.reason, &reason.message);
@@ -134,7 +134,7 @@ async fn reclaim(deps: &dyn EvictionDeps, pods: &Pods, mut crossed: CrossedThres
     let resource = crossed.signal.resource();
     let text = format!("Attempting to reclaim {resource}");
     tracing::warn!(resource, crossed.available, crossed.threshold, "eviction threshold met");
-    deps.events().node(&deps.settings().node_name, Type::Warning, "EvictionThresholdMet", &text);
+    deps.events().record_for_node(&deps.settings().node_name, Type::Warning, "EvictionThresholdMet", &text);
     let consumers = DiskConsumers::find(deps.settings(), deps.cri(), crossed.signal).await;
     if !matches!(crossed.signal, Signal::MemoryAvailable | Signal::AllocatableMemoryAvailable | Signal::PidAvailable) {
         let has_cleared = remove_terminated_pods(deps, pods).await;
@@ -153,8 +153,8 @@ async fn reclaim(deps: &dyn EvictionDeps, pods: &Pods, mut crossed: CrossedThres
             return false;
         }
     }
-    let used = usage(deps, pods, crossed.signal, consumers).await;
-    let Some((pod, usage)) = victim::choose(&CrossedThreshold { threshold: goal, ..crossed }, &used) else {
+    let used = pod_usage(deps, pods, crossed.signal, consumers).await;
+    let Some((pod, usage)) = victim::select_victim(&CrossedThreshold { threshold: goal, ..crossed }, &used) else {
         tracing::warn!(resource, "eviction threshold met, but no pod's eviction would help");
         return false;
     };
@@ -220,7 +220,7 @@ async fn container_stats(cri: &cri::Client, include: impl Fn(&str, &str) -> bool
 }
 
 /// Returns each active pod with its usage. Directories are walked only for a disk signal.
-async fn usage(
+async fn pod_usage(
     deps: &dyn EvictionDeps,
     pods: &Pods,
     signal: Signal,
@@ -239,7 +239,7 @@ async fn usage(
             Signal::MemoryAvailable | Signal::AllocatableMemoryAvailable => {
                 usage.memory = deps.cgroups().working_set(&pod).unwrap_or(usage.memory);
             }
-            Signal::PidAvailable => usage.pids = deps.cgroups().pids(&pod),
+            Signal::PidAvailable => usage.pids = deps.cgroups().process_count(&pod),
             _ if !consumers.volumes => {}
             _ => {
                 for dir in [deps.settings().pod_dir(uid), sandbox::log_dir(deps.settings(), &pod)] {

@@ -32,14 +32,14 @@ pub async fn run(deps: Arc<dyn ImageGcDeps>, pods: Arc<Pods>) {
     pods.wait_for_sources().await;
     loop {
         // This runs even if nothing has to be freed, to record which images are in use.
-        let level = pressure::image_disk(deps.cri()).await;
+        let level = pressure::image_filesystem_level(deps.cri()).await;
         let wanted = level.map_or(0, |l| image_gc::bytes_to_free(l.capacity, l.available, high, low));
         let freed = traces::Span::root("Images/GarbageCollect").run(Box::pin(collect(&*deps, &pods, wanted))).await;
         if freed < wanted {
             let text = format!(
                 "Failed to garbage collect required amount of images. Attempted to free {wanted} bytes, but only found {freed} bytes eligible to free."
             );
-            deps.events().node(&deps.settings().node_name, Type::Warning, "FreeDiskSpaceFailed", &text);
+            deps.events().record_for_node(&deps.settings().node_name, Type::Warning, "FreeDiskSpaceFailed", &text);
         }
         tokio::time::sleep(INTERVAL).await;
     }
@@ -92,7 +92,7 @@ async fn list_images(cri: &cri::Client, images: &Images, pods: &Pods) -> cri::Re
     names.extend(containerd::runtime_info(cri).await?.sandbox_image);
     names.extend(pinned_images::names().await);
     let listed = cri.list_images(ListImagesRequest::default()).await?.images;
-    if let Err(error) = images.pulls.expire(&listed, Timestamp::now()) {
+    if let Err(error) = images.pulls.expire_intents(&listed, Timestamp::now()) {
         tracing::warn!(error, "failed to remove expired image pull records");
     }
     let (mut images, mut in_use) = (Vec::new(), BTreeSet::new());

@@ -14,7 +14,7 @@ const EXPECTED_SYSCTLS: [(&str, i64, i64); 6] = [
 ];
 
 pub fn check() -> anyhow::Result<()> {
-    let mismatches = mismatches(kubelet_common::machine::sysctl);
+    let mismatches = mismatched_sysctls(kubelet_common::machine::sysctl);
     ensure!(
         mismatches.is_empty(),
         "protectKernelDefaults: invalid kernel flags; to fix them, run: sysctl -w {}",
@@ -24,7 +24,7 @@ pub fn check() -> anyhow::Result<()> {
 }
 
 /// Returns the expected setting of each sysctl that is out of range. Those that the kernel lacks are skipped.
-fn mismatches(read: impl Fn(&str) -> Option<i64>) -> Vec<String> {
+fn mismatched_sysctls(read: impl Fn(&str) -> Option<i64>) -> Vec<String> {
     let mismatches = EXPECTED_SYSCTLS
         .iter()
         .filter(|(key, min, max)| read(key).is_some_and(|value| !(*min..=*max).contains(&value)));
@@ -35,6 +35,6 @@ fn mismatches(read: impl Fn(&str) -> Option<i64>) -> Vec<String> {
 mod tests {
     #[test]
     fn a_mismatch_names_the_expected_value() {
-        assert_eq!(super::mismatches(|key| key.starts_with("vm/").then_some(0)), ["vm.overcommit_memory=1"]);
+        assert_eq!(super::mismatched_sysctls(|key| key.starts_with("vm/").then_some(0)), ["vm.overcommit_memory=1"]);
     }
 }

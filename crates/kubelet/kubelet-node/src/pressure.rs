@@ -20,7 +20,7 @@ dependencies! {
 
 /// Observes the signals. Returns the node's pressure conditions, and the thresholds that require evictions.
 pub(crate) async fn observe(deps: &dyn PressureDeps) -> (Vec<Pressure>, Vec<CrossedThreshold>) {
-    let levels = levels(deps).await;
+    let levels = measure_signals(deps).await;
     let transition = deps.settings().config.eviction_pressure_transition_period;
     deps.pressure().lock().observe(&deps.settings().eviction, &levels, transition, Timestamp::now())
 }
@@ -53,28 +53,28 @@ impl DiskConsumers {
     }
 }
 
-async fn levels(deps: &dyn PressureDeps) -> BTreeMap<Signal, SignalLevel> {
+async fn measure_signals(deps: &dyn PressureDeps) -> BTreeMap<Signal, SignalLevel> {
     let mut levels = BTreeMap::new();
     levels.extend(memory().map(|level| (Signal::MemoryAvailable, level)));
     levels.extend(pids().map(|level| (Signal::PidAvailable, level)));
     if deps.settings().config.enforces_allocatable() {
-        levels.insert(Signal::AllocatableMemoryAvailable, deps.cgroups().memory());
+        levels.insert(Signal::AllocatableMemoryAvailable, deps.cgroups().available_memory());
     }
-    levels.extend(disk(&deps.settings().root_dir, Signal::NodefsAvailable, Signal::NodefsInodesFree));
-    if let Some(path) = image_path(deps.cri()).await {
-        levels.extend(disk(&path, Signal::ImagefsAvailable, Signal::ImagefsInodesFree));
+    levels.extend(disk_levels(&deps.settings().root_dir, Signal::NodefsAvailable, Signal::NodefsInodesFree));
+    if let Some(path) = image_filesystem_path(deps.cri()).await {
+        levels.extend(disk_levels(&path, Signal::ImagefsAvailable, Signal::ImagefsInodesFree));
     }
     levels
 }
 
-async fn image_path(cri: &cri::Client) -> Option<PathBuf> {
+async fn image_filesystem_path(cri: &cri::Client) -> Option<PathBuf> {
     let info = cri.image_fs_info(ImageFsInfoRequest {}).await.ok()?;
     Some(info.image_filesystems.first()?.fs_id.as_ref()?.mountpoint.clone().into())
 }
 
 /// Returns the available bytes and capacity of the image filesystem.
-pub(crate) async fn image_disk(cri: &cri::Client) -> Option<SignalLevel> {
-    let levels = disk(&image_path(cri).await?, Signal::ImagefsAvailable, Signal::ImagefsInodesFree);
+pub(crate) async fn image_filesystem_level(cri: &cri::Client) -> Option<SignalLevel> {
+    let levels = disk_levels(&image_filesystem_path(cri).await?, Signal::ImagefsAvailable, Signal::ImagefsInodesFree);
     levels.first().map(|(_, level)| *level)
 }
 
@@ -95,7 +95,7 @@ pub fn pids() -> Option<SignalLevel> {
 }
 
 /// Measures a file system. Omits inodes if it has no fixed number of them, and both signals if it cannot be read.
-fn disk(path: &Path, bytes: Signal, inodes: Signal) -> Vec<(Signal, SignalLevel)> {
+fn disk_levels(path: &Path, bytes: Signal, inodes: Signal) -> Vec<(Signal, SignalLevel)> {
     let Ok(stat) = nix::sys::statvfs::statvfs(path) else { return Vec::new() };
     let size = stat.fragment_size();
     let mut levels =
@@ -114,9 +114,12 @@ mod tests {
     fn the_host_can_be_measured() {
         let sound = |level: SignalLevel| level.available > 0 && level.available <= level.capacity;
         assert!(memory().is_some_and(sound) && pids().is_some_and(sound));
-        let disk = disk(Path::new("/"), Signal::NodefsAvailable, Signal::NodefsInodesFree);
+        let disk = disk_levels(Path::new("/"), Signal::NodefsAvailable, Signal::NodefsInodesFree);
         assert!(!disk.is_empty() && disk.iter().all(|(_, level)| sound(*level)), "{disk:?}");
-        assert_eq!(super::disk(Path::new("/no/such/dir"), Signal::NodefsAvailable, Signal::NodefsInodesFree), []);
+        assert_eq!(
+            super::disk_levels(Path::new("/no/such/dir"), Signal::NodefsAvailable, Signal::NodefsInodesFree),
+            []
+        );
     }
 
     #[test]

@@ -15,7 +15,7 @@ use kubelet_common::checkpoint::BOOT_ID;
 use kubelet_common::dependencies;
 use kubelet_common::deps::{HasEvents, HasMachine, HasNode, HasShutdown};
 use kubelet_devices::plugins::HasPlugins;
-use kubelet_runtime::conditions::not_ready;
+use kubelet_runtime::conditions::not_ready_reasons;
 use kubelet_volumes::csi;
 use serde_json::json;
 
@@ -62,7 +62,7 @@ pub struct Registrar {
     was_cordoned: bool,
     /// The time and result of the last successful observation of the runtime.
     last_observed: Option<(Instant, ObservedState)>,
-    cni_plugins: cni_plugins::Plugins,
+    cni_plugins: cni_plugins::PluginVersionCache,
 }
 
 /// Returns whether the Node has its OS and architecture labels. They are restored if removed, because most system
@@ -85,7 +85,7 @@ impl Registrar {
             was_ready: false,
             was_cordoned: false,
             last_observed: None,
-            cni_plugins: cni_plugins::Plugins::default(),
+            cni_plugins: cni_plugins::PluginVersionCache::default(),
         }
     }
 
@@ -105,7 +105,7 @@ impl Registrar {
 
     async fn sync(&mut self) -> kube::Result<()> {
         let name = self.deps.settings().node_name.clone();
-        let Some(node) = self.find(&name).await? else { return Ok(()) };
+        let Some(node) = self.get_or_register(&name).await? else { return Ok(()) };
         self.registration = Registration::Registered;
         self.reconciled_uid.clone_from(&node.metadata.uid);
         // If the runtime hangs, it gets the pod CIDR at the next sync.
@@ -126,7 +126,7 @@ impl Registrar {
         let mut current = node;
         let removed = status::removed_resources(&old, &new);
         if due || !removed.is_empty() || differs_from(&old, &new) {
-            current = Arc::new(self.write(&name, &new, &removed).await?);
+            current = Arc::new(self.patch_status(&name, &new, &removed).await?);
             self.deps.node().update(current.clone());
             self.last_reported = Some(Instant::now());
             status::condition_events(&old, &new).into_iter().for_each(|reason| self.record_event(&name, reason));
@@ -141,7 +141,7 @@ impl Registrar {
         Ok(())
     }
 
-    async fn find(&mut self, name: &str) -> kube::Result<Option<Arc<Node>>> {
+    async fn get_or_register(&mut self, name: &str) -> kube::Result<Option<Arc<Node>>> {
         let fetched = match self.deps.node().get() {
             Some(node) if node.metadata.uid != self.reconciled_uid || !has_platform_labels(&node) => {
                 return Ok(Some(self.reconcile(Node::clone(&node)).await?.into()));
@@ -176,14 +176,14 @@ impl Registrar {
 
     fn record_event(&self, name: &str, reason: &str) {
         let text = format!("Node {name} status is now: {reason}");
-        self.deps.events().node(name, Type::Normal, reason, &text);
+        self.deps.events().record_for_node(name, Type::Normal, reason, &text);
     }
 
     fn report_reboot(&self, name: &str, old: &NodeStatus) {
         let boot = BOOT_ID.trim();
         if old.node_info.as_ref().is_some_and(|info| !info.boot_id.is_empty() && info.boot_id != boot) {
             let message = format!("Node {name} has been rebooted, boot id: {boot}");
-            self.deps.events().node(name, Type::Warning, "Rebooted", &message);
+            self.deps.events().record_for_node(name, Type::Warning, "Rebooted", &message);
         }
     }
 
@@ -194,7 +194,7 @@ impl Registrar {
         }
     }
 
-    async fn write(&self, name: &str, status: &NodeStatus, removed: &[&str]) -> kube::Result<Node> {
+    async fn patch_status(&self, name: &str, status: &NodeStatus, removed: &[&str]) -> kube::Result<Node> {
         let mut patch = status::patch(status);
         for resource in removed {
             patch["status"]["allocatable"][resource] = serde_json::Value::Null;
@@ -316,7 +316,7 @@ impl Registrar {
     }
 
     fn observe_plugins(&self) -> ObservedState {
-        let volumes_in_use = csi::in_use(self.deps.settings()).into_iter().collect();
+        let volumes_in_use = csi::names_in_use(self.deps.settings()).into_iter().collect();
         ObservedState { devices: self.deps.plugins().devices.counts(), volumes_in_use, ..ObservedState::default() }
     }
 
@@ -329,9 +329,9 @@ impl Registrar {
         observed.runtime_version = Some(format!("{}://{}", version.runtime_name, version.runtime_version));
         match self.deps.cri().status(StatusRequest { verbose: true }).await {
             Ok(answer) => {
-                observed.not_ready = answer.status.map(|s| not_ready(&s.conditions)).unwrap_or_default();
+                observed.not_ready = answer.status.map(|s| not_ready_reasons(&s.conditions)).unwrap_or_default();
                 if let Some(config) = answer.info.get("cniconfig") {
-                    observed.not_ready.extend(self.cni_plugins.problem(config).await);
+                    observed.not_ready.extend(self.cni_plugins.find_network_problem(config).await);
                 }
                 (observed.handlers, observed.features) = (answer.runtime_handlers, answer.features);
             }

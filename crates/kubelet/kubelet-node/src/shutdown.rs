@@ -33,7 +33,7 @@ const DELAY_QUERY_TIMEOUT: Duration = Duration::from_secs(1);
 pub async fn run(deps: Arc<dyn ShutdownDeps>, pods: Arc<Pods>) {
     let (mut last_error, mut delay) = (String::new(), MIN_RETRY);
     loop {
-        let Err(error) = Box::pin(follow(&*deps, &pods)).await;
+        let Err(error) = Box::pin(watch_shutdown_signals(&*deps, &pods)).await;
         let error = format!("{error:#}");
         if error != last_error {
             tracing::warn!(error, "graceful node shutdown is unavailable; it needs D-Bus and systemd-logind");
@@ -45,7 +45,7 @@ pub async fn run(deps: Arc<dyn ShutdownDeps>, pods: Arc<Pods>) {
 }
 
 /// Follows logind's shutdown signals until the connection fails.
-async fn follow(deps: &dyn ShutdownDeps, pods: &Pods) -> anyhow::Result<Infallible> {
+async fn watch_shutdown_signals(deps: &dyn ShutdownDeps, pods: &Pods) -> anyhow::Result<Infallible> {
     let logind = logind::connect().await?;
     let mut signals = logind.receive_prepare_for_shutdown().await.context("failed to watch logind")?;
     // A shutdown may have begun or been cancelled while the kubelet was not connected.
@@ -61,9 +61,9 @@ async fn follow(deps: &dyn ShutdownDeps, pods: &Pods) -> anyhow::Result<Infallib
             terminate_pods(deps.settings(), &periods, pods).await;
             lock = None;
         } else if lock.is_none() {
-            lock = Some(logind::lock(&logind).await?);
+            lock = Some(logind::take_inhibitor_lock(&logind).await?);
             let seconds = deps.settings().shutdown.iter().map(|it| u64::from(it.shutdown_grace_period_seconds)).sum();
-            if let Err(error) = logind::raise_delay(&logind, seconds).await {
+            if let Err(error) = logind::raise_inhibit_delay(&logind, seconds).await {
                 tracing::warn!(
                     error = format!("{error:#}"),
                     "logind will not wait for the whole shutdown grace period, so pods will get less time"

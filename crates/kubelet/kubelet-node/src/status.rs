@@ -15,9 +15,9 @@ use podsync::eviction::Pressure;
 
 use crate::capacity;
 
-const MAX_NAMES: usize = 5;
+const MAX_NAMES_PER_IMAGE: usize = 5;
 /// The node's declared features, sorted. The API server refuses pod updates that need any other.
-const FEATURES: [&str; 4] = [
+const DECLARED_FEATURES: [&str; 4] = [
     "ExtendWebSocketsToKubelet",
     node_features::POD_RESIZE,
     node_features::INIT_CONTAINER_RESIZE,
@@ -64,7 +64,7 @@ pub fn build(
         daemon_endpoints: Some(NodeDaemonEndpoints {
             kubelet_endpoint: Some(DaemonEndpoint { port: i32::from(port) }),
         }),
-        declared_features: Some(FEATURES.map(str::to_owned).to_vec()),
+        declared_features: Some(DECLARED_FEATURES.map(str::to_owned).to_vec()),
         runtime_handlers: (!observed.handlers.is_empty()).then(|| observed.handlers.iter().map(handler).collect()),
         features: observed
             .features
@@ -127,7 +127,7 @@ fn address(type_: &str, address: &str) -> NodeAddress {
 fn images(all: &[cri::v1::Image]) -> Vec<ContainerImage> {
     let names = |image: &cri::v1::Image| {
         let both = image.repo_digests.iter().chain(&image.repo_tags);
-        both.take(MAX_NAMES).cloned().collect::<Vec<_>>()
+        both.take(MAX_NAMES_PER_IMAGE).cloned().collect::<Vec<_>>()
     };
     all.iter()
         .map(|image| ContainerImage {
@@ -292,8 +292,8 @@ mod tests {
         let observed = ObservedState::default();
         let at = |second| Timestamp::from_second(second).expect("in range");
         let first = build(&machine, "n", 1, None, &observed, at(0));
-        assert_eq!(first.declared_features.as_deref().unwrap_or_default(), FEATURES);
-        assert!(FEATURES.is_sorted());
+        assert_eq!(first.declared_features.as_deref().unwrap_or_default(), DECLARED_FEATURES);
+        assert!(DECLARED_FEATURES.is_sorted());
         let node = Node { status: Some(first.clone()), ..Node::default() };
         let second = build(&machine, "n", 1, Some(&node), &observed, at(60));
         assert!(!differs(&first, &second));

@@ -110,7 +110,7 @@ fn check_admission(
         deps.events().pod(pod, Type::Warning, &reason.reason, &reason.message);
         return Err(reason);
     }
-    if let Some(message) = gated_fields::ignored(pod, |gate| deps.settings().is_on(gate)) {
+    if let Some(message) = gated_fields::describe_ignored_fields(pod, |gate| deps.settings().is_gate_enabled(gate)) {
         deps.events().pod(pod, Type::Warning, "FieldsIgnored", &message);
     }
     Ok(victims.into_iter().filter_map(|victim| preempt(deps.events(), pods, victim)).collect())

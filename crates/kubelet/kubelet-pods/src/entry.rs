@@ -14,7 +14,7 @@ use podsync::{PodRuntime, ProbeResults, Reason};
 use tokio::sync::{Notify, Semaphore, watch};
 
 use crate::checkpoint_writer::CheckpointWriter;
-use crate::sandbox_record::SandboxRecord;
+use crate::sandbox_record::SandboxTracker;
 
 /// The pod conditions that only the kubelet writes.
 pub(crate) const OWN_CONDITIONS: [&str; 7] = [
@@ -30,15 +30,15 @@ pub(crate) const OWN_CONDITIONS: [&str; 7] = [
 /// The limit on concurrent log readers per pod. Each uses two open files and some buffers.
 const MAX_LOG_READERS: usize = 256;
 
-static CHANGES: LazyLock<watch::Sender<()>> = LazyLock::new(watch::Sender::default);
+static POD_CHANGES: LazyLock<watch::Sender<()>> = LazyLock::new(watch::Sender::default);
 
 /// Returns a receiver that is notified when a pod is added or forgotten, or its [`PodEntry::pod`] may have changed.
 pub fn changes() -> watch::Receiver<()> {
-    CHANGES.subscribe()
+    POD_CHANGES.subscribe()
 }
 
 pub(crate) fn notify_change() {
-    CHANGES.send_replace(());
+    POD_CHANGES.send_replace(());
 }
 
 /// The latest version of the pod from its source: the API server or a static pod file.
@@ -73,7 +73,7 @@ pub struct PodEntry {
     /// Held during a status write, so that a newer status cannot overtake an older one.
     pub(crate) status_write: tokio::sync::Mutex<()>,
     pub(crate) checkpoints: Arc<CheckpointWriter>,
-    pub(crate) sandbox: SandboxRecord,
+    pub(crate) sandbox: SandboxTracker,
     /// The pod's volumes, while they are set up.
     pub volumes: Mutex<Option<Volumes>>,
     pub usage_cache: UsageCache,
@@ -93,7 +93,7 @@ pub struct PodEntry {
 impl PodEntry {
     pub fn new(pod: Arc<Pod>) -> PodEntry {
         let probes = Mutex::new(initial_probe_results(pod.status.as_ref()));
-        let mut reported = Allocation::reported(&pod).apply_to(Pod::clone(&pod));
+        let mut reported = Allocation::from_status_or_spec(&pod).apply_to(Pod::clone(&pod));
         podsync::resources::inherit_pod_limits(&mut reported);
         let allocation = Mutex::new(Allocation::of(&reported));
         let view = SyncResult { status: pod.status.clone(), ..SyncResult::default() };
@@ -108,7 +108,7 @@ impl PodEntry {
             first_sync: CancellationToken::new(),
             written: Mutex::default(),
             status_write: tokio::sync::Mutex::default(),
-            sandbox: SandboxRecord::new(checkpoints.clone()),
+            sandbox: SandboxTracker::new(checkpoints.clone()),
             checkpoints,
             volumes: Mutex::default(),
             usage_cache: UsageCache::default(),
@@ -154,13 +154,13 @@ impl PodEntry {
         self.wake.notify_one();
     }
 
-    pub async fn woken(&self) {
+    pub async fn wait_for_wake(&self) {
         self.wake.notified().await;
     }
 
     /// Waits for an update from the pod's source. That needs no new query to the runtime, as it is usually caused by
     /// the kubelet's own status write.
-    pub async fn updated(&self) {
+    pub async fn wait_for_update(&self) {
         self.updated.notified().await;
     }
 
@@ -173,7 +173,7 @@ impl PodEntry {
         self.first_sync.cancelled().await;
     }
 
-    pub(crate) fn set_view(&self, view: SyncResult) {
+    pub(crate) fn set_sync_result(&self, view: SyncResult) {
         let is_running = view.runtime.any_running();
         *self.view.lock() = view;
         self.first_sync.cancel();
@@ -186,7 +186,7 @@ impl PodEntry {
 
     /// Returns whether a container of this pod runs, or its state is not known yet. `preemptor` is woken once none
     /// runs.
-    pub fn blocks(&self, preemptor: &Arc<PodEntry>) -> bool {
+    pub fn blocks_preemptor(&self, preemptor: &Arc<PodEntry>) -> bool {
         self.preemptors.lock().insert(preemptor.uid.clone(), Arc::downgrade(preemptor));
         !self.first_sync.is_cancelled() || self.view.lock().runtime.any_running()
     }
@@ -243,9 +243,9 @@ mod tests {
     #[test]
     fn a_victim_blocks_its_preemptor_until_its_first_sync() {
         let [victim, preemptor] = [(); 2].map(|()| Arc::new(PodEntry::new(Arc::default())));
-        assert!(victim.blocks(&preemptor));
-        victim.set_view(SyncResult::default());
-        assert!(!victim.blocks(&preemptor));
+        assert!(victim.blocks_preemptor(&preemptor));
+        victim.set_sync_result(SyncResult::default());
+        assert!(!victim.blocks_preemptor(&preemptor));
     }
 
     #[test]

@@ -56,7 +56,7 @@ pub async fn run(
         }
         if let Some(action) = &handler.http_get {
             let target = http::Target::of(container, action, pod_ip.unwrap_or_default())?;
-            let options = http::RequestOptions { action, user_agent: &http::hook_agent(), timeout };
+            let options = http::RequestOptions { action, user_agent: &http::hook_user_agent(), timeout };
             if http_get(&target, &options).await? == Transport::WithoutTls {
                 let host = target.authority();
                 let text =
@@ -78,7 +78,7 @@ pub async fn run(
 }
 
 /// Returns the rest of a hook that began at `began_at`. A sleep continues; other handlers start over.
-pub(crate) fn remaining_handler(handler: &LifecycleHandler, began_at: Timestamp) -> LifecycleHandler {
+pub(crate) fn handler_to_resume(handler: &LifecycleHandler, began_at: Timestamp) -> LifecycleHandler {
     let mut handler = handler.clone();
     if let Some(sleep) = &mut handler.sleep {
         sleep.seconds = sleep.seconds.saturating_sub(clock::now().duration_since(began_at).as_secs().max(0));
@@ -108,7 +108,7 @@ enum Transport {
 async fn http_get(target: &http::Target, options: &http::RequestOptions<'_>) -> Result<Transport, String> {
     match http::get(target, options).await {
         Ok(_) => Ok(Transport::AsRequested),
-        Err(error) if error.contains(tls::PLAIN_HTTP) => {
+        Err(error) if error.contains(tls::PLAIN_HTTP_ERROR) => {
             let action = without_credentials(options.action);
             let plain =
                 http::RequestOptions { action: &action, user_agent: options.user_agent, timeout: options.timeout };

@@ -51,7 +51,7 @@ pub(crate) async fn collect_garbage(
 }
 
 /// Removes all orphans. `running` are the UIDs of the pods that the runtime had before this call.
-pub(crate) async fn sweep(deps: &dyn HousekeepingDeps, pods: &Pods, running: impl Iterator<Item = &String>) {
+pub(crate) async fn remove_orphans(deps: &dyn HousekeepingDeps, pods: &Pods, running: impl Iterator<Item = &String>) {
     let dirs = std::fs::read_dir(deps.settings().pods_dir()).into_iter().flatten().flatten();
     let found = dirs.map(|entry| entry.file_name().to_string_lossy().into_owned()).chain(running.cloned());
     let orphans: BTreeSet<String> = found.filter(|uid| pods.get(uid).is_none()).collect();
@@ -65,8 +65,8 @@ pub(crate) async fn sweep(deps: &dyn HousekeepingDeps, pods: &Pods, running: imp
         pods.retry_non_running();
     }
     let gone = |uid: &str| pods.get(uid).is_none() && !stuck.contains(&Some(uid));
-    pod_state::sweep(deps.settings(), gone);
-    for uid in deps.cgroups().pods().iter().filter(|uid| gone(uid)) {
+    pod_state::remove_stale_terminations(deps.settings(), gone);
+    for uid in deps.cgroups().pod_uids().iter().filter(|uid| gone(uid)) {
         deps.cgroups().remove_pod(uid).await;
     }
     for entry in std::fs::read_dir(&deps.settings().config.pod_logs_dir).into_iter().flatten().flatten() {

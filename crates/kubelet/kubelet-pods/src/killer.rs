@@ -11,14 +11,14 @@ use kubelet_common::dependencies;
 use kubelet_common::deps::HasSettings;
 use kubelet_config::settings::Settings;
 use kubelet_runtime::disk_reserve;
-use podsync::Kill;
+use podsync::ContainerKill;
 use podsync::KillSteps;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
 use crate::clock;
 use crate::hooks::{self, HookDeps};
-use crate::lifecycle_checkpoint::{LifecycleStore, Step, Stop};
+use crate::lifecycle_checkpoint::{ContainerStop, LifecycleStore, StopStep};
 use crate::runtime_status::container_state;
 
 dependencies! {
@@ -47,20 +47,20 @@ impl GracePeriod {
     }
 
     /// Starts the grace period of `kill`, or continues that of an earlier attempt.
-    pub fn resume(kill: &Kill, lifecycle: &LifecycleStore) -> Self {
-        let left = lifecycle.get().stops.get(&kill.id).map_or(i64::MAX, |stop| stop.left(clock::now()));
+    pub fn resume(kill: &ContainerKill, lifecycle: &LifecycleStore) -> Self {
+        let left = lifecycle.get().stops.get(&kill.id).map_or(i64::MAX, |stop| stop.grace_seconds_left(clock::now()));
         Self::start(kill.grace_seconds.min(left))
     }
 
     /// Makes the period end `seconds` from now, unless it ends sooner already.
     pub(crate) fn shorten(&self, seconds: i64) {
-        let excess = self.left().saturating_sub(seconds);
+        let excess = self.seconds_left().saturating_sub(seconds);
         if excess > 0 {
             self.seconds.send_modify(|total| *total -= excess);
         }
     }
 
-    fn left(&self) -> i64 {
+    fn seconds_left(&self) -> i64 {
         self.seconds.borrow().saturating_sub_unsigned(self.began.elapsed().as_secs()).max(0)
     }
 
@@ -69,7 +69,7 @@ impl GracePeriod {
         let mut changes = self.seconds.subscribe();
         loop {
             clock::select! {
-                output = wait(self.left()) => return output,
+                output = wait(self.seconds_left()) => return output,
                 _ = changes.changed() => {}
             }
         }
@@ -81,42 +81,42 @@ impl GracePeriod {
 pub(crate) async fn run(
     deps: &dyn KillerDeps,
     pod: &Pod,
-    kill: &Kill,
+    kill: &ContainerKill,
     pod_ip: Option<&str>,
     grace: &GracePeriod,
     lifecycle: &LifecycleStore,
 ) -> cri::Result<()> {
     let now = clock::now();
     let earlier = lifecycle.get().stops.remove(&kill.id);
-    let first_step = if kill.steps == KillSteps::Signal { Step::Signal } else { Step::PreStop };
+    let first_step = if kill.steps == KillSteps::Signal { StopStep::Signal } else { StopStep::PreStop };
     let (step, began_at, was_deferred) =
         earlier.map_or((first_step, now, true), |it| (it.step, it.began_at, it.is_deferred));
     let is_deferred = was_deferred && kill.steps == KillSteps::Hook;
-    let stop = Stop { step, is_deferred, began_at, seconds: grace.left(), counted_at: now };
+    let stop = ContainerStop { step, is_deferred, began_at, seconds: grace.seconds_left(), counted_at: now };
     lifecycle.update(|saved| saved.stops.insert(kill.id.clone(), stop));
     if was_deferred && !is_deferred {
         deps.events().container(pod, &kill.name, Type::Normal, "Killing", &kill.message);
     }
     let mut has_hook_failed = false;
-    if step == Step::PreStop && grace.left() > 0 {
+    if step == StopStep::PreStop && grace.seconds_left() > 0 {
         has_hook_failed = clock::select! {
             succeeded = pre_stop(deps, pod, kill, pod_ip, grace, began_at) => !succeeded,
-            never = checkpoint_progress(lifecycle, &kill.id, grace, Step::PreStop) => match never {},
+            never = checkpoint_progress(lifecycle, &kill.id, grace, StopStep::PreStop) => match never {},
         };
-        lifecycle.update_stop(&kill.id, |stop| (stop.step, stop.seconds) = (Step::Signal, grace.left()));
+        lifecycle.update_stop(&kill.id, |stop| (stop.step, stop.seconds) = (StopStep::Signal, grace.seconds_left()));
     }
     if kill.steps == KillSteps::Hook {
         return Ok(());
     }
     let outcome = clock::select! {
-        outcome = signal(deps, kill, grace) => outcome,
-        never = checkpoint_progress(lifecycle, &kill.id, grace, Step::Wait) => match never {},
+        outcome = stop_within_grace(deps, kill, grace) => outcome,
+        never = checkpoint_progress(lifecycle, &kill.id, grace, StopStep::Wait) => match never {},
     };
     if outcome.is_err() && has_hook_failed {
         // The runtime is probably down, so the hook gets another attempt.
         lifecycle.update_stop(&kill.id, |stop| {
-            if stop.step == Step::Signal {
-                stop.step = Step::PreStop;
+            if stop.step == StopStep::Signal {
+                stop.step = StopStep::PreStop;
             }
         });
     }
@@ -124,15 +124,16 @@ pub(crate) async fn run(
 }
 
 /// Checkpoints the remaining grace for as long as `step` lasts.
-async fn checkpoint_progress(lifecycle: &LifecycleStore, id: &str, grace: &GracePeriod, step: Step) -> Infallible {
+async fn checkpoint_progress(lifecycle: &LifecycleStore, id: &str, grace: &GracePeriod, step: StopStep) -> Infallible {
     loop {
         tokio::time::sleep(PROGRESS_INTERVAL).await;
-        lifecycle
-            .update_stop(id, |stop| *stop = Stop { step, seconds: grace.left(), counted_at: clock::now(), ..*stop });
+        lifecycle.update_stop(id, |stop| {
+            *stop = ContainerStop { step, seconds: grace.seconds_left(), counted_at: clock::now(), ..*stop }
+        });
     }
 }
 
-async fn signal(deps: &dyn KillerDeps, kill: &Kill, grace: &GracePeriod) -> cri::Result<()> {
+async fn stop_within_grace(deps: &dyn KillerDeps, kill: &ContainerKill, grace: &GracePeriod) -> cri::Result<()> {
     let stop_within = |left: i64| stop(deps.settings(), deps.cri(), &kill.id, left.max(MINIMUM_GRACE_SECONDS));
     match grace.run_with_remaining(stop_within).await {
         Err(error) if error.is_not_found() => Ok(()),
@@ -168,15 +169,15 @@ async fn stop(settings: &Settings, cri: &cri::Client, id: &str, grace_seconds: i
 async fn pre_stop(
     deps: &dyn KillerDeps,
     pod: &Pod,
-    kill: &Kill,
+    kill: &ContainerKill,
     pod_ip: Option<&str>,
     grace: &GracePeriod,
     began_at: Timestamp,
 ) -> bool {
     let Some(container) = podsync::pod::container(pod, &kill.name) else { return true };
     let Some(handler) = container.lifecycle.as_ref().and_then(|l| l.pre_stop.as_ref()) else { return true };
-    let handler = &hooks::remaining_handler(handler, began_at);
-    let limit = Duration::from_secs(grace.left().unsigned_abs());
+    let handler = &hooks::handler_to_resume(handler, began_at);
+    let limit = Duration::from_secs(grace.seconds_left().unsigned_abs());
     let hook = hooks::run(deps, pod, &container, &kill.id, pod_ip, handler, limit);
     let expired = grace.run_with_remaining(|left| tokio::time::sleep(Duration::from_secs(left.unsigned_abs())));
     let outcome = clock::select! {

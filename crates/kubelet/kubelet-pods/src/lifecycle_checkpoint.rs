@@ -24,7 +24,7 @@ pub(crate) struct LifecycleCheckpoint {
     /// The ID of the instance whose postStart hook has not succeeded, by container name.
     pub post_starts: BTreeMap<String, String>,
     /// The stops in progress, by container ID.
-    pub stops: BTreeMap<String, Stop>,
+    pub stops: BTreeMap<String, ContainerStop>,
     /// The probe results, by container ID.
     pub probes: BTreeMap<String, ProbeResults>,
     /// See [`podsync::SyncState::restarting`].
@@ -47,7 +47,7 @@ impl LifecycleCheckpoint {
 
 /// The steps of a container stop, in order.
 #[derive(Clone, Copy, PartialEq, Deserialize, Serialize)]
-pub(crate) enum Step {
+pub(crate) enum StopStep {
     /// The preStop hook has not finished.
     PreStop,
     /// The stop signal may not have reached the container.
@@ -57,8 +57,8 @@ pub(crate) enum Step {
 }
 
 #[derive(Clone, PartialEq, Deserialize, Serialize)]
-pub(crate) struct Stop {
-    pub step: Step,
+pub(crate) struct ContainerStop {
+    pub step: StopStep,
     /// Set for a sidecar that runs its hook but gets no signal before the other containers have exited.
     pub is_deferred: bool,
     pub began_at: Timestamp,
@@ -67,11 +67,11 @@ pub(crate) struct Stop {
     pub counted_at: Timestamp,
 }
 
-impl Stop {
+impl ContainerStop {
     /// A kubelet outage before the stop signal does not count against the grace period, because the container could not
     /// shut down during it.
-    pub fn left(&self, now: Timestamp) -> i64 {
-        let used = if self.step == Step::Wait { now.duration_since(self.counted_at).as_secs().max(0) } else { 0 };
+    pub fn grace_seconds_left(&self, now: Timestamp) -> i64 {
+        let used = if self.step == StopStep::Wait { now.duration_since(self.counted_at).as_secs().max(0) } else { 0 };
         self.seconds.saturating_sub(used).max(0)
     }
 }
@@ -111,7 +111,7 @@ impl LifecycleStore {
         output
     }
 
-    pub fn update_stop(&self, id: &str, change: impl FnOnce(&mut Stop)) {
+    pub fn update_stop(&self, id: &str, change: impl FnOnce(&mut ContainerStop)) {
         self.update(|state| state.stops.get_mut(id).map(change));
     }
 }

@@ -30,7 +30,7 @@ const FAST_CHECKS_PER_INTERVAL: u32 = 100;
 const FAST_GROWTH_DIVISOR: u64 = 10;
 /// The maximum number of logs that wait for compression. A log that is not queued is compressed after its next
 /// rotation.
-const MAX_QUEUED: usize = 256;
+const MAX_QUEUED_COMPRESSIONS: usize = 256;
 
 /// The log of a running container.
 struct Log {
@@ -43,7 +43,7 @@ struct Log {
 }
 
 pub async fn run(settings: &Settings, cri: &cri::Client, pods: &Pods) {
-    let (rotated, mut queue) = mpsc::channel::<PathBuf>(MAX_QUEUED);
+    let (rotated, mut queue) = mpsc::channel::<PathBuf>(MAX_QUEUED_COMPRESSIONS);
     // Compression takes long enough for a log to overflow, so it must not delay the checks.
     let compress_all = async {
         while let Some(path) = queue.recv().await {
@@ -67,7 +67,7 @@ async fn monitor(settings: &Settings, cri: &cri::Client, pods: &Pods, rotated: m
             logs = running_logs(settings, pods, &logs);
         }
         if is_repair_due {
-            repair(settings, cri, &logs).await;
+            restore_logs_and_links(settings, cri, &logs).await;
             next_repair = Instant::now() + interval;
         }
         for (path, log) in &mut logs {
@@ -111,7 +111,7 @@ fn running_logs(settings: &Settings, pods: &Pods, known: &BTreeMap<PathBuf, Log>
 }
 
 /// Recreates missing symlinks to logs, and has the runtime reopen logs that were deleted.
-async fn repair(settings: &Settings, cri: &cri::Client, logs: &BTreeMap<PathBuf, Log>) {
+async fn restore_logs_and_links(settings: &Settings, cri: &cri::Client, logs: &BTreeMap<PathBuf, Log>) {
     log_links::remove_dangling(settings);
     for (path, log) in logs {
         if path.exists() {
@@ -137,7 +137,7 @@ async fn rotate(settings: &Settings, cri: &cri::Client, path: &Path, id: &str) -
 }
 
 /// Lists the rotated files by their uncompressed names. They are oldest first, because the time is in the name.
-fn rotated(path: &Path) -> std::io::Result<BTreeSet<PathBuf>> {
+fn list_rotated_files(path: &Path) -> std::io::Result<BTreeSet<PathBuf>> {
     let prefix = format!("{}.", path.file_name().unwrap_or_default().display());
     let uncompressed = |entry: std::fs::DirEntry| {
         let name = entry.file_name();
@@ -149,7 +149,7 @@ fn rotated(path: &Path) -> std::io::Result<BTreeSet<PathBuf>> {
 
 /// A file can be missing here and in [`compress_older`], because removal and compression run concurrently.
 fn remove_oldest(path: &Path, keep: usize) -> std::io::Result<()> {
-    for old in rotated(path)?.into_iter().rev().skip(keep) {
+    for old in list_rotated_files(path)?.into_iter().rev().skip(keep) {
         for file in ["", "gz.tmp", "gz"].map(|extension| old.with_added_extension(extension)) {
             ignore_not_found(std::fs::remove_file(file))?;
         }
@@ -161,7 +161,7 @@ fn remove_oldest(path: &Path, keep: usize) -> std::io::Result<()> {
 fn compress_older(path: &Path) -> std::io::Result<()> {
     let compress_all =
         |old: BTreeSet<PathBuf>| old.iter().rev().skip(1).try_for_each(|old| ignore_not_found(compress(old)));
-    ignore_not_found(rotated(path).and_then(compress_all))
+    ignore_not_found(list_rotated_files(path).and_then(compress_all))
 }
 
 fn compress(path: &Path) -> std::io::Result<()> {

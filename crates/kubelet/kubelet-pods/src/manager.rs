@@ -32,24 +32,24 @@ pub(crate) struct Table {
 }
 
 /// The UIDs of the node's pods in the API, or why they could not be listed.
-pub(crate) type Audit = Result<Arc<BTreeSet<String>>, String>;
+pub(crate) type ApiPodUids = Result<Arc<BTreeSet<String>>, String>;
 
 /// The shared state of the checks for stale sandboxes.
 #[derive(Default)]
-pub(crate) struct NetworkState {
+pub(crate) struct StaleSandboxState {
     cni_conf_dir: tokio::sync::OnceCell<PathBuf>,
     /// How many audits have begun. An audit lists the node's pods in the API, to find sandboxes that are unknown there
     /// after a store restore.
     pub(crate) audits: AtomicU64,
     /// The number and outcome of the last audit. It is locked during an audit.
-    pub(crate) last_audit: tokio::sync::Mutex<Option<(u64, Audit)>>,
+    pub(crate) last_audit: tokio::sync::Mutex<Option<(u64, ApiPodUids)>>,
     /// When each sandbox without a pod was first seen, by ID.
     pub(crate) orphans: Mutex<BTreeMap<String, tokio::time::Instant>>,
 }
 
 #[derive(Default)]
 pub struct Pods {
-    pub(crate) network: NetworkState,
+    pub(crate) network: StaleSandboxState,
     pub(crate) table: Mutex<Table>,
     /// Held while workers are started.
     pub(crate) start_lock: Mutex<()>,
@@ -66,7 +66,7 @@ pub(crate) fn key(pod: &Pod) -> (String, String) {
 /// Returns whether a manifest defines the running pod. The hashes are compared too, because a manifest can set a fixed
 /// UID.
 pub(crate) fn is_same(manifest: &Pod, running: &Pod) -> bool {
-    spec::uid(manifest) == spec::uid(running) && mirror::hash(manifest) == mirror::hash(running)
+    spec::uid(manifest) == spec::uid(running) && mirror::config_hash(manifest) == mirror::config_hash(running)
 }
 
 impl Pods {
@@ -125,13 +125,13 @@ impl Pods {
 
     /// Returns the admitted, active pods except `uid`.
     pub fn active_except(&self, uid: &str) -> Vec<Arc<Pod>> {
-        self.active(|entry| entry.uid != uid && *entry.is_admitted.lock() == Some(true))
+        self.active_matching(|entry| entry.uid != uid && *entry.is_admitted.lock() == Some(true))
     }
 
     /// Returns the other pods whose resources count against a resize. That includes pods that await admission, because
     /// they would fail for lack of room, while a resize only waits.
     pub(crate) fn competing_with_resize(&self, uid: &str) -> Vec<ResizeRequest> {
-        let allocated = self.active(|entry| entry.uid != uid && *entry.is_admitted.lock() != Some(false));
+        let allocated = self.active_matching(|entry| entry.uid != uid && *entry.is_admitted.lock() != Some(false));
         let resize_request = |allocated: Arc<Pod>| {
             let allocated = Arc::unwrap_or_clone(allocated);
             ResizeRequest {
@@ -149,10 +149,10 @@ impl Pods {
     /// and a rejection is final.
     pub(crate) fn competing_with_admission(&self, pod: &Pod) -> [Vec<Arc<Pod>>; 2] {
         let stays = |entry: &PodEntry| entry.uid != spec::uid(pod) && !entry.desired().removed;
-        [Some(true), None].map(|state| self.active(|entry| stays(entry) && *entry.is_admitted.lock() == state))
+        [Some(true), None].map(|state| self.active_matching(|entry| stays(entry) && *entry.is_admitted.lock() == state))
     }
 
-    fn active(&self, counts: impl Fn(&Arc<PodEntry>) -> bool) -> Vec<Arc<Pod>> {
+    fn active_matching(&self, counts: impl Fn(&Arc<PodEntry>) -> bool) -> Vec<Arc<Pod>> {
         let others = self.all().into_iter().filter(counts);
         others.map(|entry| Arc::new(entry.allocated_pod())).filter(|pod| !spec::is_terminal(pod)).collect()
     }

@@ -21,7 +21,7 @@ use crate::resizer::ResizerDeps;
 const MAX_ATTEMPTS: usize = 10;
 const RETRY_DELAY: Duration = Duration::from_secs(30);
 
-fn marker(settings: &Settings) -> PathBuf {
+fn marker_file_path(settings: &Settings) -> PathBuf {
     settings.root_dir.join("memory_qos_applied")
 }
 
@@ -29,7 +29,7 @@ fn marker(settings: &Settings) -> PathBuf {
 ///
 /// Fails if the marker cannot be created.
 pub fn configure(cgroups: Cgroups, settings: &Settings, allocatable: i64) -> anyhow::Result<Cgroups> {
-    let (marker, policy) = (marker(settings), settings.memory_qos);
+    let (marker, policy) = (marker_file_path(settings), settings.memory_qos);
     if policy == Policy::default() && !marker.exists() {
         return Ok(cgroups);
     }
@@ -47,10 +47,10 @@ pub async fn reconcile(deps: Arc<dyn ResizerDeps>, pods: Arc<Pods>) {
     let Some(policy) = deps.cgroups().memory_qos() else { return };
     pods.wait_for_sources().await;
     for _ in 0..MAX_ATTEMPTS {
-        let Err(error) = update_all(&*deps, &pods).await else {
+        let Err(error) = update_all_pods(&*deps, &pods).await else {
             if policy == Policy::default() {
                 // If the marker cannot be removed, the next kubelet only resets the files again.
-                let _ = std::fs::remove_file(marker(deps.settings()));
+                let _ = std::fs::remove_file(marker_file_path(deps.settings()));
             }
             return;
         };
@@ -59,7 +59,7 @@ pub async fn reconcile(deps: Arc<dyn ResizerDeps>, pods: Arc<Pods>) {
     }
 }
 
-async fn update_all(deps: &dyn ResizerDeps, pods: &Pods) -> anyhow::Result<()> {
+async fn update_all_pods(deps: &dyn ResizerDeps, pods: &Pods) -> anyhow::Result<()> {
     for entry in pods.all() {
         entry.wait_for_first_sync().await;
     }
@@ -67,14 +67,14 @@ async fn update_all(deps: &dyn ResizerDeps, pods: &Pods) -> anyhow::Result<()> {
     deps.cgroups().sync_qos_cgroups().await?;
     let mut outcome = Ok(());
     for entry in pods.all() {
-        outcome = outcome.and(update(deps, &entry).await.with_context(|| format!("pod {}", entry.uid)));
+        outcome = outcome.and(update_pod(deps, &entry).await.with_context(|| format!("pod {}", entry.uid)));
     }
     outcome
 }
 
-async fn update(deps: &dyn ResizerDeps, entry: &PodEntry) -> anyhow::Result<()> {
+async fn update_pod(deps: &dyn ResizerDeps, entry: &PodEntry) -> anyhow::Result<()> {
     let pod = entry.allocated_pod();
-    if deps.cgroups().read_pod(&pod, "memory", "memory.min").is_some() {
+    if deps.cgroups().read_pod_file(&pod, "memory", "memory.min").is_some() {
         deps.cgroups().apply_memory_qos(&pod).await?;
     }
     for instance in entry.view().runtime.containers.iter().filter(|instance| instance.is_running()) {

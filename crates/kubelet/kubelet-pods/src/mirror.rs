@@ -21,7 +21,7 @@ dependencies! {
 
 const RETRY: Duration = Duration::from_secs(5);
 
-pub fn hash(pod: &Pod) -> Option<&String> {
+pub fn config_hash(pod: &Pod) -> Option<&String> {
     pod.metadata.annotations.as_ref()?.get(labels::CONFIG_HASH)
 }
 
@@ -33,7 +33,7 @@ fn mirror_of(pod: &Pod, node: Option<&k8s_openapi::api::core::v1::Node>) -> Pod 
     let mut mirror = pod.clone();
     mirror.metadata.uid = None;
     mirror.status = None;
-    let hash = hash(pod).cloned().unwrap_or_default();
+    let hash = config_hash(pod).cloned().unwrap_or_default();
     mirror.metadata.annotations.get_or_insert_default().insert(labels::CONFIG_MIRROR.into(), hash);
     let owner = node.and_then(|node| node.owner_ref(&()));
     mirror.metadata.owner_references = owner.map(|owner| vec![OwnerReference { controller: Some(true), ..owner }]);
@@ -54,7 +54,8 @@ pub fn ensure(deps: Arc<dyn MirrorDeps>, entry: &Arc<PodEntry>) {
             let knows_node = deps.node().get().is_some();
             let outcome = match &desired.mirror {
                 Some(mirror)
-                    if mirrored_hash(mirror) == hash(&desired.pod) && mirror.metadata.deletion_timestamp.is_none() =>
+                    if mirrored_hash(mirror) == config_hash(&desired.pod)
+                        && mirror.metadata.deletion_timestamp.is_none() =>
                 {
                     return;
                 }

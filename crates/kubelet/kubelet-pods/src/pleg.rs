@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use cri::events::{Event, Source};
+use cri::events::{Event, EventSource};
 use cri::v1::{
     ContainerState, ContainerStatusRequest, ListContainersRequest, ListPodSandboxRequest, PodSandboxState,
     PodSandboxStatusRequest,
@@ -44,20 +44,20 @@ pub async fn run(deps: Arc<dyn PlegDeps>, pods: Arc<Pods>, health: Health) {
     register_health_check(&health, last_relist);
     let streams = watch::Sender::new(0);
     clock::select! {
-        () = follow_events(&deps, &pods, Source::Cri, &streams) => {}
-        () = follow_events(&deps, &pods, Source::Containerd, &streams) => {}
+        () = subscribe_to_events(&deps, &pods, EventSource::Cri, &streams) => {}
+        () = subscribe_to_events(&deps, &pods, EventSource::Containerd, &streams) => {}
         () = relist_without_events(deps.cri(), deps.metrics(), &pods, streams.subscribe()) => {}
         () = relist(&deps, &pods, &relisted) => {}
         () = Box::pin(pvc::reclaim(&*deps)) => {}
-        () = sweep(&*deps, &pods) => {}
-        () = unstage(&*deps) => {}
+        () = housekeeping_loop(&*deps, &pods) => {}
+        () = unstage_volumes_loop(&*deps) => {}
         () = log_rotation::run(deps.settings(), deps.cri(), &pods) => {}
     }
 }
 
 /// Registers the liveness check of the relist loop, under upstream's name `syncloop`.
 fn register_health_check(health: &Health, last: watch::Receiver<Instant>) {
-    health.live("syncloop", move || {
+    health.add_liveness_check("syncloop", move || {
         let since = last.borrow().elapsed();
         if since < STALL_TIMEOUT {
             Ok(())
@@ -69,9 +69,14 @@ fn register_health_check(health: &Health, last: watch::Receiver<Instant>) {
 
 /// Keeps one event stream subscribed. `streams` counts the open ones. A runtime responds only with its first event but
 /// refuses immediately, so a subscription counts as open if it has not failed within [`SUBSCRIBE_TIMEOUT`].
-async fn follow_events(deps: &Arc<dyn PlegDeps>, pods: &Arc<Pods>, source: Source, streams: &watch::Sender<u8>) {
+async fn subscribe_to_events(
+    deps: &Arc<dyn PlegDeps>,
+    pods: &Arc<Pods>,
+    source: EventSource,
+    streams: &watch::Sender<u8>,
+) {
     loop {
-        let mut listening = std::pin::pin!(listen(deps, pods, source));
+        let mut listening = std::pin::pin!(handle_events(deps, pods, source));
         let pause = match tokio::time::timeout(SUBSCRIBE_TIMEOUT, &mut listening).await {
             Ok(pause) => pause,
             Err(_) => {
@@ -95,7 +100,7 @@ async fn follow_events(deps: &Arc<dyn PlegDeps>, pods: &Arc<Pods>, source: Sourc
 }
 
 /// Handles events until the stream ends. Returns the delay before the next subscription.
-async fn listen(deps: &Arc<dyn PlegDeps>, pods: &Arc<Pods>, source: Source) -> Duration {
+async fn handle_events(deps: &Arc<dyn PlegDeps>, pods: &Arc<Pods>, source: EventSource) -> Duration {
     let mut stream = match cri::subscription::subscribe(deps.cri(), source).await {
         Ok(stream) => stream,
         Err(error) => {
@@ -105,7 +110,7 @@ async fn listen(deps: &Arc<dyn PlegDeps>, pods: &Arc<Pods>, source: Source) -> D
     };
     tracing::info!(?source, "subscribed to container runtime events");
     // A runtime with events disabled closes the CRI stream without sending any.
-    let mut has_sent_event = source == Source::Containerd;
+    let mut has_sent_event = source == EventSource::Containerd;
     while let Some(event) = stream.next().await {
         has_sent_event = true;
         tokio::spawn(wake_after_exit(deps.clone(), pods.clone(), event));
@@ -118,7 +123,7 @@ async fn relist_without_events(cri: &cri::Client, metrics: &Metrics, pods: &Pods
     while streams.wait_for(|open| *open == 0).await.is_ok() {
         tokio::time::sleep(RELIST_INTERVAL_WITHOUT_EVENTS).await;
         if *streams.borrow() == 0 {
-            wake_changed(cri, metrics, pods, &mut last).await.unwrap_or_default();
+            wake_changed_pods(cri, metrics, pods, &mut last).await.unwrap_or_default();
         }
     }
 }
@@ -137,7 +142,11 @@ async fn wake_after_exit(deps: Arc<dyn PlegDeps>, pods: Arc<Pods>, event: Event)
             Some(_) => tokio::time::sleep(pause).await,
             // The container was removed.
             None => {
-                return pods.all().iter().filter(|entry| entry.view().runtime.has(id)).for_each(|entry| entry.wake());
+                return pods
+                    .all()
+                    .iter()
+                    .filter(|entry| entry.view().runtime.contains_id(id))
+                    .for_each(|entry| entry.wake());
             }
         }
         pause *= 2;
@@ -171,7 +180,7 @@ async fn exit_state(cri: &cri::Client, id: &str) -> Option<(String, bool)> {
     Some((uid_of(&status.labels)?, status.state() != PodSandboxState::SandboxReady))
 }
 
-async fn wake_changed(cri: &cri::Client, metrics: &Metrics, pods: &Pods, last: &mut Snapshot) -> cri::Result<()> {
+async fn wake_changed_pods(cri: &cri::Client, metrics: &Metrics, pods: &Pods, last: &mut Snapshot) -> cri::Result<()> {
     let began = Instant::now();
     let now = snapshot(cri).await;
     metrics.record_relist(began);
@@ -186,7 +195,7 @@ async fn relist(deps: &Arc<dyn PlegDeps>, pods: &Arc<Pods>, relisted: &watch::Se
     loop {
         tokio::time::sleep(RELIST_INTERVAL).await;
         relisted.send_replace(Instant::now());
-        if wake_changed(deps.cri(), deps.metrics(), pods, &mut last).await.is_err() {
+        if wake_changed_pods(deps.cri(), deps.metrics(), pods, &mut last).await.is_err() {
             continue;
         }
         cpu_manager::reconcile(&**deps).await;
@@ -198,7 +207,7 @@ async fn relist(deps: &Arc<dyn PlegDeps>, pods: &Arc<Pods>, relisted: &watch::Se
 }
 
 /// Unstaging has its own loop, so that a CSI driver that hangs delays no other cleanup.
-async fn unstage(deps: &dyn PlegDeps) {
+async fn unstage_volumes_loop(deps: &dyn PlegDeps) {
     let mut drivers = deps.plugins().changes();
     loop {
         let _ = tokio::time::timeout(RELIST_INTERVAL, drivers.changed()).await;
@@ -207,11 +216,11 @@ async fn unstage(deps: &dyn PlegDeps) {
 }
 
 /// Housekeeping is separate from the relist loop, because it waits for volume and device drivers.
-async fn sweep(deps: &dyn PlegDeps, pods: &Pods) {
+async fn housekeeping_loop(deps: &dyn PlegDeps, pods: &Pods) {
     pods.wait_for_sources().await;
     loop {
         if let Ok(running) = snapshot(deps.cri()).await {
-            housekeeping::sweep(deps, pods, running.keys()).await;
+            housekeeping::remove_orphans(deps, pods, running.keys()).await;
         }
         tokio::time::sleep(RELIST_INTERVAL).await;
     }

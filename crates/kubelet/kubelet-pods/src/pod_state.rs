@@ -72,7 +72,7 @@ fn save_termination(settings: &Settings, entry: &PodEntry, record: Termination) 
 }
 
 /// Reads the checkpointed instances for [`podsync::SyncState::last_instances`].
-pub fn instances(settings: &Settings, uid: &str) -> BTreeMap<String, Container> {
+pub fn read_last_instances(settings: &Settings, uid: &str) -> BTreeMap<String, Container> {
     checkpoint::read_all(&settings.pod_dir(uid))
         .into_iter()
         .map(|(name, LastInstance(instance))| (name, instance))
@@ -127,7 +127,7 @@ pub fn save_outcome(settings: &Settings, entry: &PodEntry, status: &PodStatus) {
 }
 
 /// Applies the checkpoints to `entry` before its worker starts.
-pub fn resume(settings: &Settings, entry: &PodEntry) {
+pub fn restore_entry(settings: &Settings, entry: &PodEntry) {
     match checkpoint::read(&settings.pod_dir(&entry.uid), CHECKPOINT_NAME) {
         Some(PodState::Evicted(why, grace_seconds)) => entry.evict(why, grace_seconds),
         Some(PodState::Reached(status)) => entry.restore_status(*status),
@@ -140,14 +140,14 @@ pub fn resume(settings: &Settings, entry: &PodEntry) {
 }
 
 /// Removes the checkpoints of a deleted pod. Housekeeping removes any that remain.
-pub fn discard(settings: &Settings, uid: &str) {
+pub fn remove_checkpoints(settings: &Settings, uid: &str) {
     if let Err(error) = checkpoint::remove_all::<PodState>(&settings.pod_dir(uid)) {
         tracing::debug!(%error, pod = uid, "failed to remove pod checkpoint");
     }
     discard_termination(settings, uid);
 }
 
-pub fn sweep(settings: &Settings, is_gone: impl Fn(&str) -> bool) {
+pub fn remove_stale_terminations(settings: &Settings, is_gone: impl Fn(&str) -> bool) {
     let records = checkpoint::read_all::<Termination>(&terminations(settings));
     records.iter().filter(|(uid, _)| is_gone(uid)).for_each(|(uid, _)| discard_termination(settings, uid));
 }

@@ -9,7 +9,7 @@ pub fn references(pod: &Pod) -> Vec<Reference> {
     use client::Key;
     use kubelet_common::object_cache::Kind::{ConfigMap, Secret};
     let namespace = podsync::pod::namespace(pod);
-    let mut all = volume_manager::references(pod);
+    let mut all = volume_manager::referenced_objects(pod);
     let mut add = |kind, name: &str| all.push((kind, Key::new(namespace, name)));
     for container in podsync::pod::init_and_regular_containers(pod) {
         for source in container.env_from.iter().flatten() {

@@ -33,7 +33,7 @@ const MAX_LOG_MESSAGE_LINES: usize = 80;
 
 /// Reads a pod's state from the runtime, and caches the parts that can no longer change.
 #[derive(Default)]
-pub(crate) struct Observer {
+pub(crate) struct PodRuntimeObserver {
     /// The last observation, which is reused until [`PodRuntimeObserver::invalidate`] is called.
     last: Option<PodRuntime>,
     runtime_name: String,
@@ -48,16 +48,16 @@ pub fn timestamp(nanos: i64) -> Option<Timestamp> {
 }
 
 pub(crate) async fn list_sandboxes(cri: &cri::Client, uid: &str) -> cri::Result<Vec<PodSandbox>> {
-    let filter = PodSandboxFilter { label_selector: selector(uid), ..PodSandboxFilter::default() };
+    let filter = PodSandboxFilter { label_selector: pod_uid_selector(uid), ..PodSandboxFilter::default() };
     Ok(cri.list_pod_sandbox(ListPodSandboxRequest { filter: Some(filter) }).await?.items)
 }
 
 pub(crate) async fn list_containers(cri: &cri::Client, uid: &str) -> cri::Result<Vec<cri::v1::Container>> {
-    let filter = ContainerFilter { label_selector: selector(uid), ..ContainerFilter::default() };
+    let filter = ContainerFilter { label_selector: pod_uid_selector(uid), ..ContainerFilter::default() };
     Ok(cri.list_containers(ListContainersRequest { filter: Some(filter) }).await?.containers)
 }
 
-fn selector(uid: &str) -> HashMap<String, String> {
+fn pod_uid_selector(uid: &str) -> HashMap<String, String> {
     HashMap::from([(labels::POD_UID.to_owned(), uid.to_owned())])
 }
 
@@ -66,7 +66,7 @@ pub(crate) async fn container_state(cri: &cri::Client, id: &str) -> cri::Result<
     Ok(cri.container_status(request).await?.status.map(|status| status.state()))
 }
 
-impl Observer {
+impl PodRuntimeObserver {
     pub(crate) fn invalidate(&mut self) {
         self.last = None;
     }
@@ -87,7 +87,7 @@ impl Observer {
             tokio::try_join!(list_sandboxes(deps.cri(), uid), list_containers(deps.cri(), uid))?;
         let mut runtime = PodRuntime::default();
         for sandbox in sandboxes {
-            runtime.sandboxes.extend(self.sandbox(deps, sandbox).await?);
+            runtime.sandboxes.extend(self.observe_sandbox(deps, sandbox).await?);
         }
         for container in &containers {
             runtime.containers.extend(self.container(deps, uid, &container.id, &container.pod_sandbox_id).await?);
@@ -115,7 +115,7 @@ impl Observer {
         }
     }
 
-    async fn sandbox(&mut self, deps: &dyn ObserverDeps, found: PodSandbox) -> cri::Result<Option<Sandbox>> {
+    async fn observe_sandbox(&mut self, deps: &dyn ObserverDeps, found: PodSandbox) -> cri::Result<Option<Sandbox>> {
         let ready = found.state() == PodSandboxState::SandboxReady;
         let ips = match self.addresses.get(&found.id) {
             Some(known) => known.clone(),
@@ -161,7 +161,7 @@ impl Observer {
             let recursive = status.mounts.iter().filter(|mount| mount.recursive_read_only);
             self.recursive_mounts.insert(id.to_owned(), recursive.map(|mount| mount.container_path.clone()).collect());
         }
-        let container = status.map(|status| convert(deps.settings(), uid, sandbox, status));
+        let container = status.map(|status| container_from_status(deps.settings(), uid, sandbox, status));
         if let Some(container) = container.as_ref().filter(|c| c.exit().is_some()) {
             self.exited.insert(id.to_owned(), container.clone());
         }
@@ -181,7 +181,7 @@ pub(crate) async fn sandbox_ips(cri: &cri::Client, id: &str) -> cri::Result<Vec<
     Ok(all.filter(|ip| !ip.is_empty()).collect())
 }
 
-fn convert(settings: &Settings, uid: &str, sandbox: &str, status: ContainerStatus) -> Container {
+fn container_from_status(settings: &Settings, uid: &str, sandbox: &str, status: ContainerStatus) -> Container {
     let annotation = |key: &str| status.annotations.get(key).cloned().unwrap_or_default();
     let metadata = status.metadata.clone().unwrap_or_default();
     let restart_count = annotation(labels::RESTART_COUNT).parse().unwrap_or(metadata.attempt);
@@ -208,7 +208,7 @@ fn convert(settings: &Settings, uid: &str, sandbox: &str, status: ContainerStatu
             .map(|to| to.resources)
             .or_else(|| serde_json::from_str(&annotation(labels::CONTAINER_RESOURCES)).ok()),
         created_at: timestamp(status.created_at).unwrap_or_default(),
-        round: annotation(labels::CONTAINER_ROUND).parse().ok(),
+        round: annotation(labels::RESTART_ALL_TIME).parse().ok(),
         image: status.image.map(|i| i.image).unwrap_or_default(),
         image_id: status.image_ref,
         user: status.user.and_then(user),
@@ -235,7 +235,7 @@ fn termination_message(pod_dir: &Path, name: &str, restart_count: u32, status: &
     let mut paths = status.mounts.iter().map(|mount| PathBuf::from(&mount.host_path));
     let mounted = paths.rfind(|path| path.parent() == Some(&pod_dir.join("containers").join(name)));
     let written =
-        read_end(&mounted.unwrap_or_else(|| termination_file(pod_dir, name, restart_count))).unwrap_or_default();
+        read_file_tail(&mounted.unwrap_or_else(|| termination_file(pod_dir, name, restart_count))).unwrap_or_default();
     let policy = status.annotations.get(labels::TERMINATION_MESSAGE_POLICY).map(String::as_str);
     let own = match written.is_empty() && policy == Some("FallbackToLogsOnError") && status.exit_code != 0 {
         true => tail(Path::new(&status.log_path), MAX_LOG_MESSAGE_LINES, MAX_LOG_MESSAGE_BYTES),
@@ -245,7 +245,7 @@ fn termination_message(pod_dir: &Path, name: &str, restart_count: u32, status: &
 }
 
 /// Reads only the end of the file, because a container can make it arbitrarily large at no cost.
-fn read_end(path: &Path) -> io::Result<Vec<u8>> {
+fn read_file_tail(path: &Path) -> io::Result<Vec<u8>> {
     let (mut file, mut end) = (open_nonblocking(path)?, Vec::new());
     file.seek(io::SeekFrom::Start(file.metadata()?.len().saturating_sub(MAX_MESSAGE_BYTES)))?;
     file.take(MAX_MESSAGE_BYTES).read_to_end(&mut end)?;
@@ -260,7 +260,7 @@ mod tests {
     fn only_the_end_of_a_huge_message_file_is_read() {
         let file = tempfile::NamedTempFile::new().expect("a file");
         file.as_file().write_all_at(b"bye", 1 << 40).expect("a sparse file");
-        let end = super::read_end(file.path()).expect("read");
+        let end = super::read_file_tail(file.path()).expect("read");
         assert!(end.len() == 4096 && end.ends_with(b"bye"));
     }
 }

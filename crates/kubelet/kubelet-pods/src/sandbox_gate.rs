@@ -14,7 +14,7 @@ use kubelet_runtime::ipam::Ipam;
 use podsync::{labels, pod as spec};
 use tokio::time::{Instant, timeout};
 
-use crate::manager::{Audit, Pods, key};
+use crate::manager::{ApiPodUids, Pods, key};
 use crate::runtime_status::addresses;
 
 const LIST_TIMEOUT: Duration = Duration::from_secs(30);
@@ -23,7 +23,7 @@ const LIST_TIMEOUT: Duration = Duration::from_secs(30);
 const MAX_ORPHAN_WAIT: Duration = Duration::from_secs(300);
 
 /// Fails with the reason if a sandbox for `pod` must not be created yet.
-pub(crate) async fn check(
+pub(crate) async fn check_sandbox_allowed(
     api: &kube::Client,
     cri: &cri::Client,
     node: &str,
@@ -34,7 +34,7 @@ pub(crate) async fn check(
     {
         return Ok(());
     }
-    if spec::is_static(pod) && !pods.sources_are_ready() && list(api, node).await.is_err() {
+    if spec::is_static(pod) && !pods.sources_are_ready() && list_node_pods(api, node).await.is_err() {
         // Static pods start without an API server. A plugin that needs one fails by itself.
         return Ok(());
     }
@@ -42,7 +42,7 @@ pub(crate) async fn check(
     for entry in pods.all() {
         entry.wait_for_first_sync().await;
     }
-    match audit(api, node, pods).await {
+    match mark_stale_sandboxes(api, node, pods).await {
         Err(_) if spec::is_static(pod) => {}
         Err(error) => return Err(format!("failed to check that the API knows this node's sandboxes: {error}")),
         Ok(uids) if !spec::is_static(pod) && !uids.contains(spec::uid(pod)) => {
@@ -63,7 +63,7 @@ pub(crate) async fn check(
 }
 
 /// Marks the sandboxes that the API no longer knows. Concurrent callers share a pod list begun after their call.
-async fn audit(api: &kube::Client, node: &str, pods: &Pods) -> Audit {
+async fn mark_stale_sandboxes(api: &kube::Client, node: &str, pods: &Pods) -> ApiPodUids {
     let state = &pods.network;
     let begun_before = state.audits.load(Ordering::SeqCst);
     let mut last = state.last_audit.lock().await;
@@ -72,12 +72,12 @@ async fn audit(api: &kube::Client, node: &str, pods: &Pods) -> Audit {
     }
     let number = state.audits.fetch_add(1, Ordering::SeqCst);
     let tracked = Vec::from_iter(pods.all().into_iter().filter_map(|entry| Some((entry.sandbox.get()?, entry))));
-    let outcome = list(api, node).await.map(|listed| {
+    let outcome = list_node_pods(api, node).await.map(|listed| {
         for (tracked, entry) in tracked {
             let pod = entry.desired().pod;
             // A pod that was deleted by force is being killed, and its address is still allocated.
             let is_forced = pod.metadata.deletion_timestamp.is_some() && entry.desired().removed;
-            if !is_forced && tracked.is_lost(&pod, listed.get(&key(&pod))) {
+            if !is_forced && tracked.is_unknown_to_api(&pod, listed.get(&key(&pod))) {
                 entry.sandbox.set_stale(&tracked);
                 entry.wake();
             }
@@ -89,7 +89,7 @@ async fn audit(api: &kube::Client, node: &str, pods: &Pods) -> Audit {
 }
 
 /// Reads the node's pods consistently, by namespace and name.
-async fn list(api: &kube::Client, node: &str) -> Result<BTreeMap<(String, String), Pod>, String> {
+async fn list_node_pods(api: &kube::Client, node: &str) -> Result<BTreeMap<(String, String), Pod>, String> {
     let (api, params) = (Api::<Pod>::all(api.clone()), ListParams::default().fields(&format!("spec.nodeName={node}")));
     let listed = timeout(LIST_TIMEOUT, api.list(&params)).await.map_err(|error| error.to_string())?;
     Ok(listed.map_err(|error| error.to_string())?.items.into_iter().map(|pod| (key(&pod), pod)).collect())

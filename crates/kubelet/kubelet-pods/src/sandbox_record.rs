@@ -18,7 +18,7 @@ use crate::clock;
 const CHECKPOINT_NAME: &str = "pod";
 
 #[derive(Clone, Copy, Debug, PartialEq, Deserialize, Serialize)]
-enum State {
+enum ReportState {
     /// The API server has not yet confirmed a pod status that describes the sandbox.
     Unreported,
     /// The API server has confirmed a pod status that describes the sandbox.
@@ -31,7 +31,7 @@ enum State {
 struct SandboxCheckpoint {
     id: String,
     ipam: Ipam,
-    state: State,
+    state: ReportState,
 }
 
 impl Checkpoint for SandboxCheckpoint {
@@ -48,15 +48,15 @@ pub(crate) struct TrackedSandbox {
 
 impl TrackedSandbox {
     /// Whether the API has lost the sandbox. `stored` is the pod or its mirror, read after `self` was taken.
-    pub fn is_lost(&self, pod: &Pod, stored: Option<&Pod>) -> bool {
-        let (is_reported, sandbox) = (self.saved.state == State::Reported, &self.sandbox);
+    pub fn is_unknown_to_api(&self, pod: &Pod, stored: Option<&Pod>) -> bool {
+        let (is_reported, sandbox) = (self.saved.state == ReportState::Reported, &self.sandbox);
         // Mirror pods are replaced in normal operation, and then lack Calico's annotation.
         if spec::is_static(pod) {
-            return is_reported && stored.is_none_or(|mirror| restore::has_lost_report(mirror, sandbox));
+            return is_reported && stored.is_none_or(|mirror| restore::api_lost_sandbox(mirror, sandbox));
         }
         match stored.filter(|stored| spec::uid(stored) == spec::uid(pod)) {
             None => true,
-            Some(stored) if is_reported => restore::has_lost_report(stored, sandbox),
+            Some(stored) if is_reported => restore::api_lost_sandbox(stored, sandbox),
             Some(stored) => {
                 self.saved.ipam == Ipam::Calico && restore::has_lost_calico_record(stored, sandbox, clock::now())
             }
@@ -65,12 +65,12 @@ impl TrackedSandbox {
 }
 
 /// The tracked sandbox of one pod, if it has one.
-pub(crate) struct SandboxRecord {
+pub(crate) struct SandboxTracker {
     current: Mutex<Option<TrackedSandbox>>,
     writer: Arc<CheckpointWriter>,
 }
 
-impl SandboxRecord {
+impl SandboxTracker {
     pub fn new(writer: Arc<CheckpointWriter>) -> Self {
         Self { current: Mutex::default(), writer }
     }
@@ -85,8 +85,9 @@ impl SandboxRecord {
         let mut current = self.current.lock();
         let saved =
             checkpoint::read::<SandboxCheckpoint>(&pod_dir, CHECKPOINT_NAME).filter(|saved| saved.id == sandbox.id);
-        let saved =
-            saved.or_else(|| Some(SandboxCheckpoint { id: sandbox.id.clone(), ipam: ipam?, state: State::Unreported }));
+        let saved = saved.or_else(|| {
+            Some(SandboxCheckpoint { id: sandbox.id.clone(), ipam: ipam?, state: ReportState::Unreported })
+        });
         let is_classified = saved.is_some();
         let saved = saved.filter(|saved| saved.ipam != Ipam::Local);
         *current = saved.map(|saved| TrackedSandbox { sandbox: sandbox.clone(), saved, pod_dir });
@@ -99,31 +100,31 @@ impl SandboxRecord {
     }
 
     pub fn is_stale(&self) -> bool {
-        self.current.lock().as_ref().is_some_and(|it| it.saved.state == State::Stale)
+        self.current.lock().as_ref().is_some_and(|it| it.saved.state == ReportState::Stale)
     }
 
     /// Has no effect if the sandbox of `seen` was replaced meanwhile.
     pub fn set_stale(&self, seen: &TrackedSandbox) {
-        self.update(|it| (it.sandbox.id == seen.sandbox.id).then_some(State::Stale));
+        self.update(|it| (it.sandbox.id == seen.sandbox.id).then_some(ReportState::Stale));
     }
 
     /// Records the API server's response to a status write.
-    pub fn confirm(&self, stored: &Pod) {
+    pub fn confirm_reported(&self, stored: &Pod) {
         let is_leaving_mirror = spec::is_mirror(stored) && stored.metadata.deletion_timestamp.is_some();
         let status = stored.status.as_ref().filter(|_| !is_leaving_mirror);
         let is_described =
             |it: &TrackedSandbox| status.is_some_and(|status| restore::describes_sandbox(status, &it.sandbox));
-        self.update(|it| Some(if is_described(it) { State::Reported } else { State::Unreported }));
+        self.update(|it| Some(if is_described(it) { ReportState::Reported } else { ReportState::Unreported }));
     }
 
     /// Records that the reported status is about to be deleted with its mirror pod.
     pub fn set_unreported(&self) {
-        self.update(|_| Some(State::Unreported));
+        self.update(|_| Some(ReportState::Unreported));
     }
 
-    fn update(&self, next: impl FnOnce(&TrackedSandbox) -> Option<State>) {
+    fn update(&self, next: impl FnOnce(&TrackedSandbox) -> Option<ReportState>) {
         let mut current = self.current.lock();
-        let Some(tracked) = current.as_mut().filter(|it| it.saved.state != State::Stale) else { return };
+        let Some(tracked) = current.as_mut().filter(|it| it.saved.state != ReportState::Stale) else { return };
         let Some(state) = next(tracked).filter(|state| *state != tracked.saved.state) else { return };
         tracked.saved.state = state;
         let (dir, saved) = (tracked.pod_dir.clone(), tracked.saved.clone());

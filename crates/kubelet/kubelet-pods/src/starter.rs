@@ -17,7 +17,7 @@ use kubelet_common::checkpoint::{self, Checkpoint};
 use kubelet_common::interrupt::{self, interruptible};
 use kubelet_common::{dependencies, metrics};
 use kubelet_devices::{allocation, cpu_manager};
-use kubelet_runtime::conditions::not_ready;
+use kubelet_runtime::conditions::not_ready_reasons;
 use kubelet_runtime::isolation::{Isolation, IsolationDeps};
 use kubelet_runtime::{dns, images, log_links, logs, sandbox};
 use kubelet_volumes::csi;
@@ -72,7 +72,7 @@ pub enum Progress {
     Blocked(Option<Reason>),
 }
 
-pub struct Starter {
+pub struct PodStarter {
     pub deps: Arc<dyn StarterDeps>,
     pub pod: Arc<Pod>,
     pub job: StartJob,
@@ -88,7 +88,7 @@ pub struct Starter {
     pub cancel: CancellationToken,
 }
 
-impl Starter {
+impl PodStarter {
     /// Runs the job. Abandons image pulls, volume waits and further steps once `obsolete` is cancelled. `obsolete` must
     /// be a child token of `cancel`, which also terminates postStart hooks. No sandbox is created while one of `pods`
     /// has a sandbox that the API has lost.
@@ -120,7 +120,7 @@ impl Starter {
     ) -> Result<(), Reason> {
         let (deps, pod, name) = (&*self.deps, &self.pod, &container.name);
         let handler = container.lifecycle.as_ref().and_then(|hooks| hooks.post_start.as_ref());
-        let outcome = match handler.map(|handler| hooks::remaining_handler(handler, began_at)) {
+        let outcome = match handler.map(|handler| hooks::handler_to_resume(handler, began_at)) {
             None => Ok(()),
             Some(handler) => clock::select! {
                 outcome = hooks::run(deps, pod, container, id, ip, &handler, std::time::Duration::ZERO) => outcome,
@@ -135,7 +135,7 @@ impl Starter {
         deps.events().log_failure(pod, name, "FailedPostStartHook", &message);
         // The Event omits the hook's output, which can contain secrets.
         deps.events().container(pod, name, Type::Warning, "FailedPostStartHook", "PostStartHook failed");
-        let kill = podsync::Kill {
+        let kill = podsync::ContainerKill {
             id: id.to_owned(),
             name: name.clone(),
             message: "FailedPostStartHook".into(),
@@ -236,7 +236,9 @@ impl Starter {
                 let handler = self.runtime_handler().await.map_err(failed)?;
                 if let Some(api) = self.deps.api() {
                     let node = &self.deps.settings().node_name;
-                    let checked = interruptible(sandbox_gate::check(api, self.deps.cri(), node, pods, &self.pod)).await;
+                    let checked =
+                        interruptible(sandbox_gate::check_sandbox_allowed(api, self.deps.cri(), node, pods, &self.pod))
+                            .await;
                     checked.and_then(|outcome| outcome).map_err(failed)?;
                 }
                 let created = self.create_sandbox(attempt.unwrap_or(0), handler.clone(), &isolation).await;
@@ -304,7 +306,7 @@ impl Starter {
             self.deps.cri().status(StatusRequest { verbose: false }).await.ok().and_then(|answer| answer.status);
         let mut conditions = status.map(|status| status.conditions).unwrap_or_default();
         conditions.retain(|condition| condition.r#type == "NetworkReady");
-        let error = not_ready(&conditions).pop();
+        let error = not_ready_reasons(&conditions).pop();
         error.map_or(Ok(()), |why| Err(format!("network is not ready: {why}")))
     }
 
@@ -348,7 +350,12 @@ impl Starter {
             self.deps.events().pod(&self.pod, Type::Warning, "DNSConfigForming", &warning);
         }
         if let Some(text) = dns::missing_cluster_dns_warning(&self.pod, &self.deps.settings().config) {
-            self.deps.events().node(&self.deps.settings().node_name, Type::Warning, "MissingClusterDNS", text);
+            self.deps.events().record_for_node(
+                &self.deps.settings().node_name,
+                Type::Warning,
+                "MissingClusterDNS",
+                text,
+            );
             let text = format!("pod: {:?}. {text}", spec::full_name(&self.pod));
             self.deps.events().pod(&self.pod, Type::Warning, "MissingClusterDNS", &text);
         }
@@ -398,7 +405,7 @@ fn is_obsolete() -> bool {
 }
 
 struct ContainerLaunch<'a> {
-    starter: &'a Starter,
+    starter: &'a PodStarter,
     container: &'a Container,
     start: &'a ContainerStart,
     volumes: &'a Volumes,
@@ -428,11 +435,11 @@ impl ContainerLaunch<'_> {
             pod_ips: self.ips,
         };
         let config = config::build(deps, &request).await;
-        interrupt::check().map_err(|_| cancelled())?;
+        interrupt::check_cancelled().map_err(|_| cancelled())?;
         let config = config
             .and_then(|mut config| self.isolation.apply_to_container(self.container, &mut config).map(|()| config));
         let mut config = config.map_err(|message| self.fail("CreateContainerConfigError", message))?;
-        config.annotations.extend(self.start.round.map(|at| (labels::CONTAINER_ROUND.into(), at.to_string())));
+        config.annotations.extend(self.start.round.map(|at| (labels::RESTART_ALL_TIME.into(), at.to_string())));
         let logs = sandbox::log_dir(deps.settings(), pod).join(&self.container.name);
         std::fs::create_dir_all(&logs).map_err(|e| self.fail("CreateContainerError", e.to_string()))?;
         let request = CreateContainerRequest {

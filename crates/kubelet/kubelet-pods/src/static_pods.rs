@@ -27,10 +27,10 @@ pub fn start(deps: Arc<dyn WorkerDeps>, pods: Arc<Pods>, dir: PathBuf) -> impl F
     let (mut known, from) = (BTreeMap::new(), dir.clone());
     let mut apply = move || pods.apply_static(&deps, read(&from, &deps.settings().node_name, &mut known));
     apply();
-    follow(dir, apply)
+    watch_directory(dir, apply)
 }
 
-async fn follow(dir: PathBuf, mut apply: impl FnMut()) {
+async fn watch_directory(dir: PathBuf, mut apply: impl FnMut()) {
     loop {
         let is_file = dir.is_file()
             || (!dir.exists() && dir.extension().is_some_and(|end| end == "yaml" || end == "yml" || end == "json"));
@@ -270,7 +270,7 @@ mod tests {
     #[tokio::test]
     async fn a_path_that_cannot_be_watched_is_polled() {
         let mut reads = 0;
-        futures::FutureExt::now_or_never(follow("/dev/null/manifests".into(), || reads += 1));
+        futures::FutureExt::now_or_never(watch_directory("/dev/null/manifests".into(), || reads += 1));
         assert_eq!(reads, 1);
     }
 

@@ -37,7 +37,7 @@ struct ReadinessDelay {
 
 impl ReadinessDelay {
     /// Returns the time until which this status waits for a newer one.
-    fn delay(&mut self, status: &PodStatus, now: Instant) -> Option<Instant> {
+    fn hold_until(&mut self, status: &PodStatus, now: Instant) -> Option<Instant> {
         let is_ready = status.conditions.iter().flatten().any(|it| it.type_ == "Ready" && it.status == "True");
         if self.ready_at.is_some_and(|old| status.observed_generation > Some(old)) {
             self.deadline = Some(now + UNREADY_DELAY);
@@ -53,7 +53,7 @@ pub async fn run(deps: Arc<dyn HasApi>, entry: Arc<PodEntry>, mut states: watch:
     while states.changed().await.is_ok() {
         loop {
             let Some(status) = states.borrow_and_update().clone() else { break };
-            let delay = readiness_delay.delay(&status, Instant::now());
+            let delay = readiness_delay.hold_until(&status, Instant::now());
             if let Some(deadline) = delay.filter(|_| entry.desired().pod.metadata.deletion_timestamp.is_none())
                 && matches!(tokio::time::timeout_at(deadline, states.changed()).await, Ok(Ok(())))
             {
@@ -87,7 +87,7 @@ pub async fn write(api: Option<&kube::Client>, entry: &PodEntry, status: &PodSta
     // Read the pod first, because writing its status would hide a store restore that the informer has not seen yet.
     if let Some(tracked) = entry.sandbox.get().filter(|_| !entry.sandbox.is_stale()) {
         let stored = api.get_opt(spec::name(&pod)).await?;
-        if tracked.is_lost(&entry.desired().pod, stored.as_ref()) {
+        if tracked.is_unknown_to_api(&entry.desired().pod, stored.as_ref()) {
             // The worker sends another status, without the address.
             entry.sandbox.set_stale(&tracked);
             entry.wake();
@@ -109,7 +109,7 @@ async fn send(api: &Api<Pod>, entry: &PodEntry, pod: &Pod, status: &PodStatus) -
     let patch = Patch::Strategic(patch(pod, status));
     match api.patch_status(spec::name(pod), &PatchParams::default(), &patch).await {
         Ok(stored) => {
-            entry.sandbox.confirm(&stored);
+            entry.sandbox.confirm_reported(&stored);
             // If the server changed the status while storing it, it is not treated as overwritten, which would repeat
             // the write forever.
             let is_unchanged = !status_differs(&stored, status);
@@ -134,7 +134,7 @@ fn resource_version(pod: &Pod) -> u64 {
 }
 
 /// Lets [`was_overwritten`] notice a store restore, which takes a pod from version `old` back to the older `new`.
-pub(crate) fn follow_restore(entry: &PodEntry, old: &Pod, new: &Pod) {
+pub(crate) fn handle_store_restore(entry: &PodEntry, old: &Pod, new: &Pod) {
     if resource_version(new) < resource_version(old)
         && let Some((_, written_at)) = &mut *entry.written.lock()
     {
@@ -322,7 +322,7 @@ mod tests {
             let conditions = json!([{"type": "Ready", "status": ready}]);
             let status = json!({"phase": "Running", "observedGeneration": generation, "conditions": conditions});
             let status = serde_json::from_value(status).expect("a status");
-            assert_eq!(readiness_delay.delay(&status, at(millis)), expected.map(at), "{millis}");
+            assert_eq!(readiness_delay.hold_until(&status, at(millis)), expected.map(at), "{millis}");
         }
     }
 }

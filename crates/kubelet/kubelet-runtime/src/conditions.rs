@@ -1,6 +1,6 @@
 //! Readiness conditions that the container runtime reports.
 
-pub fn not_ready(conditions: &[cri::v1::RuntimeCondition]) -> Vec<String> {
+pub fn not_ready_reasons(conditions: &[cri::v1::RuntimeCondition]) -> Vec<String> {
     let name = |type_: &str| if type_ == "NetworkReady" { "container runtime network" } else { "container runtime" };
     let bad = conditions.iter().filter(|c| !c.status && matches!(c.r#type.as_str(), "RuntimeReady" | "NetworkReady"));
     bad.map(|c| {

@@ -50,7 +50,7 @@ pub fn missing_cluster_dns_warning(pod: &Pod, config: &KubeletConfiguration) -> 
     (uses_cluster_dns(pod) && config.cluster_dns.is_empty()).then_some(text)
 }
 
-fn by_policy(pod: &Pod, config: &KubeletConfiguration, host: DnsConfig) -> DnsConfig {
+fn config_for_policy(pod: &Pod, config: &KubeletConfiguration, host: DnsConfig) -> DnsConfig {
     if policy(pod) == "None" {
         DnsConfig::default()
     } else if uses_cluster_dns(pod) && !config.cluster_dns.is_empty() {
@@ -70,7 +70,7 @@ fn add_unique(list: &mut Vec<String>, extra: impl IntoIterator<Item = String>) {
 
 /// Returns a pod's DNS configuration, and warnings about dropped entries. `host` is the text of the host's resolv.conf.
 pub(crate) fn config(pod: &Pod, config: &KubeletConfiguration, host: &str) -> (DnsConfig, Vec<String>) {
-    let mut dns = by_policy(pod, config, parse(host));
+    let mut dns = config_for_policy(pod, config, parse(host));
     if let Some(extra) = pod.spec.as_ref().and_then(|s| s.dns_config.clone()) {
         add_unique(&mut dns.servers, extra.nameservers.unwrap_or_default());
         add_unique(&mut dns.searches, extra.searches.unwrap_or_default());

@@ -16,7 +16,7 @@ pub struct DownwardValues {
 }
 
 /// Returns the key in a path such as `metadata.labels['x']`.
-fn subscript<'a>(path: &'a str, field: &str) -> Option<&'a str> {
+fn subscript_key<'a>(path: &'a str, field: &str) -> Option<&'a str> {
     path.strip_prefix(field)?.strip_prefix("['")?.strip_suffix("']")
 }
 
@@ -37,14 +37,14 @@ fn escaped(c: char) -> String {
     }
 }
 
-pub fn field(pod: &Pod, path: &str, downward: &DownwardValues) -> Result<String, String> {
+pub fn field_value(pod: &Pod, path: &str, downward: &DownwardValues) -> Result<String, String> {
     let meta = &pod.metadata;
     let lookup =
         |map: Option<&BTreeMap<String, String>>, key: &str| map.and_then(|m| m.get(key)).cloned().unwrap_or_default();
-    if let Some(key) = subscript(path, "metadata.labels") {
+    if let Some(key) = subscript_key(path, "metadata.labels") {
         return Ok(lookup(meta.labels.as_ref(), key));
     }
-    if let Some(key) = subscript(path, "metadata.annotations") {
+    if let Some(key) = subscript_key(path, "metadata.annotations") {
         return Ok(lookup(meta.annotations.as_ref(), key));
     }
     let account = pod.spec.as_ref().and_then(|s| s.service_account_name.clone());
@@ -65,7 +65,7 @@ pub fn field(pod: &Pod, path: &str, downward: &DownwardValues) -> Result<String,
 }
 
 /// A container's request or limit, in units of the divisor, rounded up.
-pub fn resource(
+pub fn resource_value(
     pod: &Pod,
     default_container: &str,
     selector: &ResourceFieldSelector,
@@ -97,7 +97,7 @@ mod tests {
         let downward =
             DownwardValues { pod_ips: vec!["10.0.0.1".into(), "fd00::1".into()], ..DownwardValues::default() };
         let check = |path: &str, expected: Result<&str, ()>| {
-            assert_eq!(field(&pod, path, &downward).as_deref().map_err(|_| ()), expected, "{path}");
+            assert_eq!(field_value(&pod, path, &downward).as_deref().map_err(|_| ()), expected, "{path}");
         };
         check("metadata.name", Ok("p"));
         check("metadata.labels['a']", Ok("1"));
@@ -111,7 +111,7 @@ mod tests {
                 divisor: Some(Quantity(divisor.into())),
                 container_name: None,
             };
-            resource(&pod, "c", &selector, &downward).expect("a value")
+            resource_value(&pod, "c", &selector, &downward).expect("a value")
         };
         assert_eq!((limit("1Mi").as_str(), limit("0").as_str()), ("64", "67108864"));
     }

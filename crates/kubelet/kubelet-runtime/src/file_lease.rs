@@ -4,7 +4,7 @@ use std::io::Read as _;
 use std::path::Path;
 
 /// Makes another process hold a lease on a file until the returned handle is dropped.
-pub fn leased(path: &Path) -> std::process::ChildStdin {
+pub fn hold_file_lease(path: &Path) -> std::process::ChildStdin {
     use std::process::{Command, Stdio};
     // Until it has called exec, a child of another test may have the file open, too.
     const HOLD: &str = "$SIG{IO} = 'IGNORE'; open F, $ARGV[0]; until (fcntl F, 1024, 1) { $!{EAGAIN} or die $! } \

@@ -104,7 +104,7 @@ mod tests {
     #[test]
     fn a_containers_lease_is_not_waited_for() {
         let file = tempfile::NamedTempFile::new().expect("a file").into_temp_path();
-        let _held = crate::file_lease::leased(&file);
+        let _held = crate::file_lease::hold_file_lease(&file);
         write(&file, "a").expect("no reason to keep a container from starting");
         assert_eq!(file.metadata().expect("there").len(), 0);
     }

@@ -81,14 +81,14 @@ impl Isolation {
         Ok(Self { id_mapping, supports_recursive_read_only: recursive_read_only_mounts })
     }
 
-    fn namespace(&self) -> Option<UserNamespace> {
+    fn user_namespace(&self) -> Option<UserNamespace> {
         self.id_mapping.map(|ids| UserNamespace { mode: NamespaceMode::Pod.into(), uids: vec![ids], gids: vec![ids] })
     }
 
     pub fn apply_to_sandbox(&self, config: &mut PodSandboxConfig) {
         let context = config.linux.as_mut().and_then(|linux| linux.security_context.as_mut());
         if let Some(options) = context.and_then(|context| context.namespace_options.as_mut()) {
-            options.userns_options = self.namespace();
+            options.userns_options = self.user_namespace();
         }
     }
 
@@ -97,7 +97,7 @@ impl Isolation {
     pub fn apply_to_container(&self, container: &Container, config: &mut ContainerConfig) -> Result<(), String> {
         let context = config.linux.as_mut().and_then(|linux| linux.security_context.as_mut());
         if let Some(options) = context.and_then(|context| context.namespace_options.as_mut()) {
-            options.userns_options = self.namespace();
+            options.userns_options = self.user_namespace();
         }
         for mount in &mut config.mounts {
             (mount.uid_mappings, mount.gid_mappings) =

@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 use bytes::{Bytes, BytesMut};
 use jiff::Timestamp;
 
-use crate::rotated_logs::{self, Content, Rotated};
+use crate::rotated_logs::{self, Content, RotatedLog};
 
 const READ_BUFFER_BYTES: usize = 64 << 10;
 
@@ -56,7 +56,7 @@ impl Filter {
         Filter { left: options.limit, options, within_line: false }
     }
 
-    fn is_full(&self) -> bool {
+    fn is_limit_reached(&self) -> bool {
         self.left == Some(0)
     }
 
@@ -151,11 +151,11 @@ pub struct Reader {
     /// Unless the client follows the log, reading stops at the size that the file had at the request.
     file: std::io::Take<std::fs::File>,
     /// The rotated files to read before `file`, oldest first, each with the number of lines to skip.
-    backlog: VecDeque<(Rotated, usize)>,
+    backlog: VecDeque<(RotatedLog, usize)>,
     /// The first file of `backlog`, once it is open.
     rotated: Option<Content>,
     /// The newest rotated file before `file`.
-    predecessor: Option<Rotated>,
+    predecessor: Option<RotatedLog>,
     pending: BytesMut,
     filter: Filter,
 }
@@ -166,13 +166,13 @@ impl Reader {
         self.filter.options.follow
     }
 
-    pub fn is_full(&self) -> bool {
-        self.filter.is_full()
+    pub fn is_limit_reached(&self) -> bool {
+        self.filter.is_limit_reached()
     }
 
     /// Opens the log at the first line that `options` selects.
     pub fn open(path: PathBuf, options: Options) -> std::io::Result<Reader> {
-        let (mut file, mut older) = rotated_logs::snapshot(&path)?;
+        let (mut file, mut older) = rotated_logs::open_with_rotated(&path)?;
         let predecessor = older.back().cloned();
         older.retain(|rotated| !options.since.is_some_and(|since| rotated.ends_before(since)));
         let (offset, mut missing_lines) =
@@ -181,7 +181,7 @@ impl Reader {
         let length = if options.follow { u64::MAX } else { file.metadata()?.len().saturating_sub(offset) };
         let mut backlog = VecDeque::new();
         while let Some(rotated) = older.pop_back().filter(|_| missing_lines > 0) {
-            let lines = options.tail.map_or(0, |_| rotated.lines());
+            let lines = options.tail.map_or(0, |_| rotated.line_count());
             backlog.push_front((rotated, lines.saturating_sub(missing_lines)));
             missing_lines = missing_lines.saturating_sub(lines);
         }
@@ -190,7 +190,7 @@ impl Reader {
     }
 
     /// Whether the next chunk comes from a rotated file, which can take long to decompress.
-    pub fn has_backlog(&self) -> bool {
+    pub fn has_rotated_files(&self) -> bool {
         !self.backlog.is_empty()
     }
 
@@ -227,7 +227,7 @@ impl Reader {
             if self.pending.len() > MAX_LINE_BYTES {
                 self.pending.clear();
             }
-            if !out.is_empty() || self.filter.is_full() {
+            if !out.is_empty() || self.filter.is_limit_reached() {
                 return Ok(Some(out.freeze()));
             }
         }
@@ -239,7 +239,7 @@ impl Reader {
         if named.ino() == self.file.get_ref().metadata()?.ino() {
             return Ok(false);
         }
-        let (file, mut newer) = rotated_logs::snapshot(&self.path)?;
+        let (file, mut newer) = rotated_logs::open_with_rotated(&self.path)?;
         let predecessor = newer.back().cloned();
         newer.retain(|rotated| Some(rotated) > self.predecessor.as_ref());
         // The runtime creates the new file a moment before it stops writing to the old one.
@@ -295,7 +295,7 @@ mod tests {
         let mut all = Vec::new();
         while let Ok(Some(chunk)) = reader.next_chunk() {
             all.extend(chunk);
-            if reader.filter.is_full() {
+            if reader.filter.is_limit_reached() {
                 break;
             }
         }

@@ -17,10 +17,10 @@ pub type Content = Box<dyn BufRead + Send + Sync>;
 
 /// A rotated file, by its uncompressed name. Rotation can compress or remove it at any time.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Rotated(PathBuf);
+pub struct RotatedLog(PathBuf);
 
-impl Rotated {
-    fn compressed(&self) -> PathBuf {
+impl RotatedLog {
+    fn compressed_path(&self) -> PathBuf {
         self.0.with_added_extension("gz")
     }
 
@@ -28,7 +28,7 @@ impl Rotated {
     pub fn open(&self, skipped: usize) -> io::Result<Content> {
         let mut content: Content = match File::open(&self.0) {
             Ok(file) => Box::new(BufReader::new(file)),
-            Err(_) => Box::new(BufReader::new(GzDecoder::new(File::open(self.compressed())?))),
+            Err(_) => Box::new(BufReader::new(GzDecoder::new(File::open(self.compressed_path())?))),
         };
         for _ in 0..skipped {
             content.skip_until(b'\n')?;
@@ -37,14 +37,14 @@ impl Rotated {
     }
 
     /// Counts the lines that can be read.
-    pub fn lines(&self) -> usize {
+    pub fn line_count(&self) -> usize {
         let Ok(mut content) = self.open(0) else { return 0 };
         std::iter::from_fn(|| content.skip_until(b'\n').ok().filter(|bytes| *bytes > 0)).count()
     }
 
     /// Whether all lines were written before `time`. File times are coarser than those of lines.
     pub fn ends_before(&self, time: Timestamp) -> bool {
-        let found = self.0.metadata().or_else(|_| self.compressed().metadata());
+        let found = self.0.metadata().or_else(|_| self.compressed_path().metadata());
         found.is_ok_and(|found| found.mtime() + 1 < time.as_second())
     }
 
@@ -57,19 +57,19 @@ impl Rotated {
 }
 
 /// Lists the rotated files of `log`, oldest first.
-fn list(log: &Path) -> io::Result<BTreeSet<Rotated>> {
+fn list(log: &Path) -> io::Result<BTreeSet<RotatedLog>> {
     let prefix = format!("{}.", log.file_name().unwrap_or_default().display());
     let rotated = |entry: std::fs::DirEntry| {
         let name = entry.file_name();
         let time = name.to_str()?.strip_prefix(&prefix)?.trim_end_matches(".gz");
         let is_time = !time.is_empty() && time.bytes().all(|byte| byte.is_ascii_digit() || byte == b'-');
-        is_time.then(|| Rotated(log.with_added_extension(time)))
+        is_time.then(|| RotatedLog(log.with_added_extension(time)))
     };
     Ok(std::fs::read_dir(Path::new(".").join(log.with_file_name("")))?.flatten().filter_map(rotated).collect())
 }
 
 /// Opens the file that the runtime writes to, and lists the rotated files before it, oldest first.
-pub fn snapshot(log: &Path) -> io::Result<(File, VecDeque<Rotated>)> {
+pub fn open_with_rotated(log: &Path) -> io::Result<(File, VecDeque<RotatedLog>)> {
     // Until the runtime has reopened the log, it writes to the newest rotated file.
     let file = File::open(log).or_else(|error| File::open(list(log)?.pop_last().ok_or(error)?.0))?;
     let inode = file.metadata()?.ino();

@@ -63,12 +63,12 @@ fn ports(pod: &Pod) -> Vec<PortMapping> {
         .collect()
 }
 
-fn linux(settings: &Settings, cgroups: &Cgroups, pod: &Pod) -> LinuxPodSandboxConfig {
+fn linux_config(settings: &Settings, cgroups: &Cgroups, pod: &Pod) -> LinuxPodSandboxConfig {
     let context = pod.spec.as_ref().and_then(|s| s.security_context.as_ref());
     let sysctls = context.and_then(|c| c.sysctls.as_deref()).unwrap_or_default();
     LinuxPodSandboxConfig {
         cgroup_parent: cgroups.parent(pod),
-        security_context: Some(security::sandbox(pod, &settings.root_dir)),
+        security_context: Some(security::sandbox_context(pod, &settings.root_dir)),
         sysctls: sysctls.iter().map(|s| (podsync::sysctl::to_dotted(&s.name), s.value.clone())).collect(),
         overhead: Some(cgroups.overhead_resources(pod)),
         resources: Some(cgroups.sandbox_resources(pod)),
@@ -115,6 +115,6 @@ pub fn config(deps: &dyn SandboxDeps, pod: &Pod, attempt: u32) -> PodSandboxConf
         port_mappings: ports(pod),
         labels: labels(pod),
         annotations: annotations(deps.node(), pod),
-        linux: Some(linux(deps.settings(), deps.cgroups(), pod)),
+        linux: Some(linux_config(deps.settings(), deps.cgroups(), pod)),
     }
 }

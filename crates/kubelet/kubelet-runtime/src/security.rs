@@ -89,11 +89,11 @@ fn selinux(options: Option<SELinuxOptions>) -> Option<SeLinuxOption> {
     })
 }
 
-fn id(value: Option<i64>) -> Option<Int64Value> {
+fn cri_id(value: Option<i64>) -> Option<Int64Value> {
     value.map(|value| Int64Value { value })
 }
 
-fn groups(context: &PodSecurityContext) -> Vec<i64> {
+fn supplemental_groups(context: &PodSecurityContext) -> Vec<i64> {
     let extra = context.supplemental_groups.iter().flatten().copied();
     context.fs_group.into_iter().chain(extra).collect()
 }
@@ -126,7 +126,7 @@ fn runtime_default() -> SeccompProfile {
     SeccompProfile { type_: "RuntimeDefault".into(), localhost_profile: None }
 }
 
-pub(crate) fn sandbox(pod: &Pod, root: &Path) -> LinuxSandboxSecurityContext {
+pub(crate) fn sandbox_context(pod: &Pod, root: &Path) -> LinuxSandboxSecurityContext {
     let context = pod_context(pod);
     // Ephemeral containers count too, because the runtime checks the sandbox configuration that is sent with each
     // container, not the original one.
@@ -138,10 +138,10 @@ pub(crate) fn sandbox(pod: &Pod, root: &Path) -> LinuxSandboxSecurityContext {
     LinuxSandboxSecurityContext {
         namespace_options: Some(namespaces(pod)),
         privileged: all.any(is_privileged),
-        supplemental_groups: groups(&context),
+        supplemental_groups: supplemental_groups(&context),
         supplemental_groups_policy: groups_policy(pod).into(),
-        run_as_user: id(context.run_as_user),
-        run_as_group: id(context.run_as_group.filter(|_| context.run_as_user.is_some())),
+        run_as_user: cri_id(context.run_as_user),
+        run_as_group: cri_id(context.run_as_group.filter(|_| context.run_as_user.is_some())),
         seccomp: Some(seccomp(Some(&profile), root)),
         selinux_options: selinux(context.se_linux_options),
         ..LinuxSandboxSecurityContext::default()
@@ -160,7 +160,7 @@ pub fn container(
     let (own, all) = (container.security_context.clone().unwrap_or_default(), pod_context(pod));
     let user = own.run_as_user.or(all.run_as_user);
     let (uid, username) = match user.or(image.uid).or(image.username.is_empty().then_some(0)) {
-        Some(uid) => (id(Some(uid)), String::new()),
+        Some(uid) => (cri_id(Some(uid)), String::new()),
         None => (None, image.username.clone()),
     };
     let default = seccomp_default.then(runtime_default);
@@ -179,9 +179,9 @@ pub fn container(
         selinux_options: selinux(own.se_linux_options.or(all.se_linux_options.clone())),
         run_as_user: uid,
         run_as_username: username,
-        run_as_group: id(own.run_as_group.or(all.run_as_group)),
+        run_as_group: cri_id(own.run_as_group.or(all.run_as_group)),
         readonly_rootfs: own.read_only_root_filesystem == Some(true),
-        supplemental_groups: groups(&all),
+        supplemental_groups: supplemental_groups(&all),
         supplemental_groups_policy: groups_policy(pod).into(),
         apparmor: app_armor(container, &all),
         no_new_privs: own.allow_privilege_escalation == Some(false),
@@ -264,7 +264,7 @@ mod tests {
     }
 
     fn sandbox_of(spec: Value) -> LinuxSandboxSecurityContext {
-        sandbox(&serde_json::from_value(json!({"spec": spec})).expect("a pod"), Path::new("/"))
+        sandbox_context(&serde_json::from_value(json!({"spec": spec})).expect("a pod"), Path::new("/"))
     }
 
     #[test]

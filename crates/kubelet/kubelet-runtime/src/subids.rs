@@ -15,12 +15,12 @@ pub(crate) fn read() -> Result<Range<u32>, String> {
         Err(error) if error.kind() == ErrorKind::NotFound => Ok(String::new()),
         Err(error) => Err(format!("failed to read {path}: {error}")),
     };
-    blocks(&read("/etc/subuid")?, &read("/etc/subgid")?)
+    usable_id_blocks(&read("/etc/subuid")?, &read("/etc/subgid")?)
 }
 
-fn blocks(subuid: &str, subgid: &str) -> Result<Range<u32>, String> {
-    let users = entries(subuid);
-    if users.len() > 1 || users != entries(subgid) {
+fn usable_id_blocks(subuid: &str, subgid: &str) -> Result<Range<u32>, String> {
+    let users = kubelet_entries(subuid);
+    if users.len() > 1 || users != kubelet_entries(subgid) {
         return Err("/etc/subuid and /etc/subgid must give the user kubelet one identical range".to_owned());
     }
     let Some(entry) = users.first() else { return Ok(DEFAULT_BLOCKS) };
@@ -31,7 +31,7 @@ fn blocks(subuid: &str, subgid: &str) -> Result<Range<u32>, String> {
     })
 }
 
-fn entries(text: &str) -> Vec<&str> {
+fn kubelet_entries(text: &str) -> Vec<&str> {
     text.lines().filter_map(|line| line.trim().strip_prefix("kubelet:")).collect()
 }
 
@@ -49,13 +49,13 @@ mod tests {
 
     #[test]
     fn only_the_kubelet_entry_counts() {
-        let both = |text| blocks(text, text).ok();
+        let both = |text| usable_id_blocks(text, text).ok();
         assert_eq!(both("ann:100000:65536\n"), Some(DEFAULT_BLOCKS));
         assert_eq!(both("ann:100000:65536\r\nkubelet:196608:131072\r\n"), Some(3..5));
         for bad in ["kubelet:", "kubelet:x:1", "kubelet:0:65536", "kubelet:65536:65536\nkubelet:196608:65536"] {
             assert_eq!(both(bad), None, "{bad}");
         }
-        assert!(blocks("kubelet:65536:65536", "").is_err());
+        assert!(usable_id_blocks("kubelet:65536:65536", "").is_err());
     }
 
     #[test]

@@ -27,10 +27,11 @@ pub(crate) fn from_frames(frames: impl futures::Stream<Item = Frame<Bytes>> + Se
 
 /// Returns a response that streams the chunks of a channel until its sender is dropped.
 pub fn stream(content_type: &str, chunks: mpsc::Receiver<Bytes>) -> Response<Body> {
-    page(StatusCode::OK, content_type, "").map(|_| from_frames(ReceiverStream::new(chunks).map(Frame::data)))
+    content_response(StatusCode::OK, content_type, "")
+        .map(|_| from_frames(ReceiverStream::new(chunks).map(Frame::data)))
 }
 
-pub fn page(status: StatusCode, kind: &str, content: impl Into<Bytes>) -> Response<Body> {
+pub fn content_response(status: StatusCode, kind: &str, content: impl Into<Bytes>) -> Response<Body> {
     let mut response = Response::new(full(content.into()));
     *response.status_mut() = status;
     if let Ok(kind) = kind.parse() {
@@ -40,12 +41,12 @@ pub fn page(status: StatusCode, kind: &str, content: impl Into<Bytes>) -> Respon
 }
 
 pub fn text(status: StatusCode, content: impl Into<String>) -> Response<Body> {
-    page(status, TEXT, content.into())
+    content_response(status, TEXT, content.into())
 }
 
 pub fn json(value: &impl serde::Serialize) -> Response<Body> {
     match serde_json::to_vec(value) {
-        Ok(bytes) => page(StatusCode::OK, "application/json", bytes),
+        Ok(bytes) => content_response(StatusCode::OK, "application/json", bytes),
         Err(error) => text(StatusCode::INTERNAL_SERVER_ERROR, error.to_string()),
     }
 }

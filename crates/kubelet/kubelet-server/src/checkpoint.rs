@@ -33,9 +33,9 @@ pub async fn serve(
     let name = format!("checkpoint-{pod}_{namespace}-{container}-{:.0}.tar", jiff::Timestamp::now());
     let location = dir.join(name).display().to_string();
     let save = async {
-        let running = request::running(&entry, container).ok();
+        let running = request::running_container(&entry, container).ok();
         let id = running.with_context(|| format!("container {container} not found"))?.id;
-        create_private(&dir).with_context(|| format!("failed to create directory {}", dir.display()))?;
+        create_private_dir(&dir).with_context(|| format!("failed to create directory {}", dir.display()))?;
         anyhow::Ok(cri.checkpoint_container(id, location.clone(), seconds).await?)
     };
     match save.await {
@@ -48,7 +48,7 @@ pub async fn serve(
 }
 
 /// Only the owner may access the directory, because an archive holds the container's memory, including its secrets.
-fn create_private(dir: &Path) -> std::io::Result<()> {
+fn create_private_dir(dir: &Path) -> std::io::Result<()> {
     fs::create_dir_all(dir)?;
     fs::set_permissions(dir, Permissions::from_mode(0o700))
 }

@@ -23,7 +23,7 @@ const CHUNK_BYTES: usize = 64 * 1024;
 const TIMEOUT: Duration = Duration::from_secs(30);
 
 #[derive(Debug, PartialEq)]
-enum Selection {
+enum LogSelection {
     /// The request has no query.
     Path,
     File(String),
@@ -33,7 +33,7 @@ enum Selection {
 
 type ErrorResponse = (StatusCode, String);
 
-fn value<T: std::str::FromStr>(query: &Query, name: &str) -> Result<Option<T>, ErrorResponse> {
+fn parse_parameter<T: std::str::FromStr>(query: &Query, name: &str) -> Result<Option<T>, ErrorResponse> {
     let invalid = |text| (StatusCode::BAD_REQUEST, format!("{name}: Invalid value: {text:?}"));
     query.get(name).map(|text| text.parse().map_err(|_| invalid(text))).transpose()
 }
@@ -42,9 +42,10 @@ fn require(is_valid: bool, message: &str) -> Result<(), ErrorResponse> {
     if is_valid { Ok(()) } else { Err((StatusCode::NOT_ACCEPTABLE, message.to_owned())) }
 }
 
-fn options(query: &Query) -> Result<Vec<String>, ErrorResponse> {
-    let (since, until) = (value::<Timestamp>(query, "sinceTime")?, value::<Timestamp>(query, "untilTime")?);
-    let (boot, lines) = (value::<i64>(query, "boot")?, value::<i64>(query, "tailLines")?);
+fn journalctl_options(query: &Query) -> Result<Vec<String>, ErrorResponse> {
+    let (since, until) =
+        (parse_parameter::<Timestamp>(query, "sinceTime")?, parse_parameter::<Timestamp>(query, "untilTime")?);
+    let (boot, lines) = (parse_parameter::<i64>(query, "boot")?, parse_parameter::<i64>(query, "tailLines")?);
     require(until.is_none() || since <= until, "untilTime: must be after `sinceTime`")?;
     require(boot <= Some(0), "boot: must be less than 1")?;
     require((0..=MAX_TAIL_LINES).contains(&lines.unwrap_or(0)), "tailLines: must be between 0 and 100000, inclusive")?;
@@ -58,10 +59,10 @@ fn options(query: &Query) -> Result<Vec<String>, ErrorResponse> {
     Ok(options.into_iter().flatten().collect())
 }
 
-fn parse(query: &Query) -> Result<Selection, ErrorResponse> {
-    let (mut names, options) = (query.all("query"), options(query)?);
+fn parse(query: &Query) -> Result<LogSelection, ErrorResponse> {
+    let (mut names, options) = (query.all("query"), journalctl_options(query)?);
     if names.is_empty() {
-        return require(options.is_empty(), "query: cannot be empty with options").map(|()| Selection::Path);
+        return require(options.is_empty(), "query: cannot be empty with options").map(|()| LogSelection::Path);
     }
     names.retain(|name| !name.trim().is_empty());
     if names.is_empty() {
@@ -72,7 +73,7 @@ fn parse(query: &Query) -> Result<Selection, ErrorResponse> {
             names.len() == 1 && options.is_empty(),
             "query: a file cannot be combined with other queries or options",
         )?;
-        return Ok(Selection::File(names.concat()));
+        return Ok(LogSelection::File(names.concat()));
     }
     require(names.len() <= MAX_SERVICES, "query: must have at most 4 items")?;
     for name in &names {
@@ -82,15 +83,15 @@ fn parse(query: &Query) -> Result<Selection, ErrorResponse> {
             "query: input is too long or contains unsupported characters",
         )?;
     }
-    Ok(Selection::Services(names, options))
+    Ok(LogSelection::Services(names, options))
 }
 
 pub async fn serve(root: &Path, path: &str, query: &Query) -> Response<Body> {
     match parse(query) {
         Err((status, message)) => text(status, message + "\n"),
-        Ok(Selection::Path) => node_logs::serve(root, path),
-        Ok(Selection::File(name)) => node_logs::serve(root, &format!("/logs/{name}")),
-        Ok(Selection::Services(names, options)) => {
+        Ok(LogSelection::Path) => node_logs::serve(root, path),
+        Ok(LogSelection::File(name)) => node_logs::serve(root, &format!("/logs/{name}")),
+        Ok(LogSelection::Services(names, options)) => {
             let ((out, chunks), root) = (mpsc::channel(1), root.to_owned());
             tokio::spawn(async move {
                 let copied = tokio::time::timeout(TIMEOUT, copy(&root, names, &options, &out)).await;
@@ -160,7 +161,7 @@ mod tests {
     fn each_parameter_becomes_one_journalctl_option() {
         let parsed = parse(&query("query=kubelet&sinceTime=1970-01-01T00:01:00Z&boot=-1&tailLines=3&pattern=a+-f"));
         let options = ["--since=@60", "--boot=-1", "--lines=3", "--grep=a -f"].map(str::to_owned);
-        assert_eq!(parsed, Ok(Selection::Services(vec!["kubelet".to_owned()], options.into())));
+        assert_eq!(parsed, Ok(LogSelection::Services(vec!["kubelet".to_owned()], options.into())));
     }
 
     #[tokio::test]

@@ -65,7 +65,7 @@ pub async fn serve(
         return Err(body::error(StatusCode::NOT_FOUND, message));
     }
     let bad = |message: String| body::error(StatusCode::BAD_REQUEST, message);
-    let instance = instance(&entry, container, query.flag("previous")).map_err(bad)?;
+    let instance = find_container_instance(&entry, container, query.flag("previous")).map_err(bad)?;
     let too_many =
         |_| body::error(StatusCode::TOO_MANY_REQUESTS, format!("too many concurrent log requests for pod {pod:?}"));
     let permit = entry.log_readers.clone().try_acquire_owned().map_err(too_many)?;
@@ -82,7 +82,7 @@ pub async fn serve(
 }
 
 /// Finds the container instance whose log is requested. The errors have upstream's messages.
-fn instance(entry: &PodEntry, name: &str, previous: bool) -> Result<Container, String> {
+fn find_container_instance(entry: &PodEntry, name: &str, previous: bool) -> Result<Container, String> {
     let view = entry.view();
     let pod = spec::name(&entry.desired().pod).to_owned();
     let mut instances = view.runtime.containers.into_iter().filter(|c| c.name == name);
@@ -116,7 +116,7 @@ fn instance(entry: &PodEntry, name: &str, previous: bool) -> Result<Container, S
 
 /// Reads the next chunk, on a blocking thread if it has to be decompressed.
 async fn next_chunk(mut reader: Reader) -> std::io::Result<(Option<Bytes>, Reader)> {
-    let is_slow = reader.has_backlog();
+    let is_slow = reader.has_rotated_files();
     let read = move || Ok((reader.next_chunk()?, reader));
     if is_slow { tokio::task::spawn_blocking(read).await? } else { read() }
 }
@@ -126,7 +126,7 @@ async fn stream_log(mut reader: Reader, chunks: mpsc::Sender<Bytes>, entry: Arc<
     while let Ok((chunk, advanced)) = next_chunk(reader).await {
         reader = advanced;
         if let Some(chunk) = chunk {
-            if chunks.send(chunk).await.is_err() || reader.is_full() {
+            if chunks.send(chunk).await.is_err() || reader.is_limit_reached() {
                 return;
             }
             continue;
@@ -154,6 +154,9 @@ mod tests {
         let reported = serde_json::json!({"name": "c", "state": {"terminated": {"exitCode": 137}}});
         let pod = serde_json::json!({"metadata": {"name": "p"}, "status": {"containerStatuses": [reported]}});
         let entry = PodEntry::new(Arc::new(serde_json::from_value(pod).expect("a pod")));
-        assert_eq!(instance(&entry, "c", false).err().as_deref(), Some(r#"container "c" in pod "p" is terminated"#));
+        assert_eq!(
+            find_container_instance(&entry, "c", false).err().as_deref(),
+            Some(r#"container "c" in pod "p" is terminated"#)
+        );
     }
 }

@@ -18,7 +18,7 @@ use kubelet_volumes::{pvc, volume_manager};
 use podsync::resources::{CPU_PERIOD, Limits};
 use podsync::{State, pod as spec};
 
-use crate::body::{Body, json, page, text};
+use crate::body::{Body, content_response, json, text};
 use crate::stats::cgroup::{self, CgroupCounters, DiskIo, Pressure, Swap};
 use crate::stats::kernel::{self, Interface, Throttling};
 use crate::stats::{self, ContainerSample, RunningPod, StatsDeps, summary, volumes};
@@ -81,13 +81,13 @@ const LIMIT_METRICS: [Metric<Limits>; 4] = [
 /// Metrics from a container's memory cgroup, whose counters have different names in v1 and v2.
 const MEMORY_METRICS: [Metric<String>; 3] = [
     ("container_memory_mapped_file", "Memory-mapped files of the container in bytes", |it| {
-        kernel::field(it, "total_mapped_file").or(kernel::field(it, "file_mapped"))
+        kernel::cgroup_field(it, "total_mapped_file").or(kernel::cgroup_field(it, "file_mapped"))
     }),
     ("container_memory_cache", "Page cache memory of the container in bytes", |it| {
-        kernel::field(it, "total_cache").or(kernel::field(it, "file"))
+        kernel::cgroup_field(it, "total_cache").or(kernel::cgroup_field(it, "file"))
     }),
     ("container_oom_events_total", "Number of OOM-killed processes in the container", |it| {
-        kernel::field(it, "oom_kill")
+        kernel::cgroup_field(it, "oom_kill")
     }),
 ];
 
@@ -164,7 +164,7 @@ impl MetricsPage {
     }
 
     /// Adds one family per metric, with a sample for each labelled item.
-    fn table<T>(&mut self, metrics: &[Metric<T>], of: &[(String, impl std::borrow::Borrow<T>)]) {
+    fn add_families<T>(&mut self, metrics: &[Metric<T>], of: &[(String, impl std::borrow::Borrow<T>)]) {
         for (name, help, read) in metrics {
             self.family(name, help, of.iter().filter_map(|(labels, it)| Some((labels.clone(), read(it.borrow())?))));
         }
@@ -174,7 +174,7 @@ impl MetricsPage {
     fn respond(self, headers: &HeaderMap) -> Response<Body> {
         let (status, content_type, content) =
             negotiate(headers, (StatusCode::OK, daemon::metrics::CONTENT_TYPE, self.0));
-        page(status, content_type, content)
+        content_response(status, content_type, content)
     }
 }
 
@@ -191,26 +191,26 @@ fn containers(running: &[RunningPod]) -> impl Iterator<Item = (&RunningPod, &Con
 }
 
 /// Serves container statistics: `summary` as JSON, or the `resource` or `cadvisor` metrics in the negotiated format.
-pub(crate) async fn usage(
+pub(crate) async fn serve_usage(
     headers: &HeaderMap,
     deps: &Arc<dyn StatsDeps>,
     pods: &Pods,
     name: &str,
     query: &str,
 ) -> Response<Body> {
-    let running = match stats::running(deps.cri(), deps.cgroups(), pods).await {
+    let running = match stats::running_pods(deps.cri(), deps.cgroups(), pods).await {
         Ok(running) => running,
         Err(error) if name == "resource" => {
             tracing::warn!(%error, "failed to get container stats for resource metrics");
-            return resource(&**deps, &[], true).respond(headers);
+            return resource_metrics(&**deps, &[], true).respond(headers);
         }
         Err(error) => return text(StatusCode::INTERNAL_SERVER_ERROR, error.to_string()),
     };
     let is_full = !query.split('&').any(|pair| pair == "only_cpu_and_memory=true");
     match name {
         "summary" => json(&summary::summary(deps, &running, is_full).await),
-        "resource" => resource(&**deps, &running, false).respond(headers),
-        _ => cadvisor(&**deps, &running).respond(headers),
+        "resource" => resource_metrics(&**deps, &running, false).respond(headers),
+        _ => cadvisor_metrics(&**deps, &running).respond(headers),
     }
 }
 
@@ -221,18 +221,18 @@ fn add_swap(page: &mut MetricsPage, deps: &dyn StatsDeps, running: &[RunningPod]
         pods.push((pod_labels(pod), swaps.iter().map(|(_, swap)| swap.usage).sum::<u64>() as f64));
         containers.extend(swaps.into_iter().map(|(sample, swap)| (container_labels(pod, sample), swap)));
     }
-    page.table(&SWAP_METRICS, &containers);
+    page.add_families(&SWAP_METRICS, &containers);
     page.family("pod_swap_usage_bytes", "Swap used by the pod's containers in bytes", pods);
     page.single("node_swap_usage_bytes", "Swap used by the node in bytes", node.usage as f64);
 }
 
-fn resource(deps: &dyn StatsDeps, running: &[RunningPod], has_failed: bool) -> MetricsPage {
+fn resource_metrics(deps: &dyn StatsDeps, running: &[RunningPod], has_failed: bool) -> MetricsPage {
     let mut page = MetricsPage::default();
     page.single("resource_scrape_error", "1 if container stats could not be read, otherwise 0", has_failed.into());
     add_swap(&mut page, deps, running);
     let samples = containers(running).map(|(pod, sample)| (container_labels(pod, sample), sample));
-    page.table(&CONTAINER_METRICS[..3], &Vec::from_iter(samples));
-    page.table(&POD_METRICS, &Vec::from_iter(running.iter().map(|pod| (pod_labels(pod), pod))));
+    page.add_families(&CONTAINER_METRICS[..3], &Vec::from_iter(samples));
+    page.add_families(&POD_METRICS, &Vec::from_iter(running.iter().map(|pod| (pod_labels(pod), pod))));
     let memory = pressure::memory().map_or(0, |level| level.capacity.saturating_sub(level.available));
     page.single(
         "node_cpu_usage_seconds_total",
@@ -245,24 +245,24 @@ fn resource(deps: &dyn StatsDeps, running: &[RunningPod], has_failed: bool) -> M
 
 /// Builds `/metrics/cadvisor`. As in cAdvisor, network series belong to the sandbox, and containers have non-empty
 /// `container`, `image` and `name` labels, by which dashboards select them.
-fn cadvisor(deps: &dyn StatsDeps, running: &[RunningPod]) -> MetricsPage {
+fn cadvisor_metrics(deps: &dyn StatsDeps, running: &[RunningPod]) -> MetricsPage {
     let mut page = MetricsPage::default();
     let labels = |pod: &RunningPod, it: &ContainerSample| {
         let (id, parent) = (&it.container.id, deps.cgroups().parent(&pod.pod));
         format!("{},image={},name={id:?},id=\"{parent}/{id}\"", container_labels(pod, it), quoted(&it.container.image))
     };
-    page.table(&CONTAINER_METRICS, &Vec::from_iter(containers(running).map(|(pod, it)| (labels(pod, it), it))));
+    page.add_families(&CONTAINER_METRICS, &Vec::from_iter(containers(running).map(|(pod, it)| (labels(pod, it), it))));
     let now = jiff::Timestamp::now().as_second() as f64;
     let seen = containers(running).map(|(pod, it)| (labels(pod, it), now));
     page.family("container_last_seen", "Time of this scrape in seconds since the Unix epoch", seen);
     let throttled = containers(running).filter_map(|(pod, it)| Some((labels(pod, it), pod.throttling(deps, it)?)));
-    page.table(&THROTTLING_METRICS, &Vec::from_iter(throttled));
+    page.add_families(&THROTTLING_METRICS, &Vec::from_iter(throttled));
     let limits = containers(running).filter_map(|(pod, it)| {
         Some((labels(pod, it), podsync::resize::limits_of_resources(it.container.resources.as_ref()?)))
     });
     let limits = limits.map(|(labels, limits)| (labels, deps.cgroups().apply_quota_settings(limits)));
-    page.table(&LIMIT_METRICS, &Vec::from_iter(limits));
-    page.table(
+    page.add_families(&LIMIT_METRICS, &Vec::from_iter(limits));
+    page.add_families(
         &MEMORY_METRICS,
         &Vec::from_iter(containers(running).map(|(pod, it)| (labels(pod, it), pod.memory_counters(deps, it)))),
     );
@@ -275,7 +275,7 @@ fn cadvisor(deps: &dyn StatsDeps, running: &[RunningPod]) -> MetricsPage {
         interfaces
             .extend(network.interfaces.into_iter().map(|it| (format!("{labels},interface={}", quoted(&it.name)), it)));
     }
-    page.table(&NETWORK_METRICS, &interfaces);
+    page.add_families(&NETWORK_METRICS, &interfaces);
     let cores = deps.machine().capacity.get("cpu").map_or(0, podsync::quantity::value);
     page.single("machine_cpu_cores", "Number of logical CPU cores of the node", cores as f64);
     page.single("machine_memory_bytes", "Memory capacity of the node in bytes", deps.machine().memory_bytes as f64);
@@ -298,14 +298,14 @@ fn add_cgroup_counters(
         let read = |controller: &str, file: &str| deps.cgroups().read(&pod.pod, &it.container.id, controller, file);
         (labels(pod, it), CgroupCounters::of_cgroup(&read))
     });
-    page.table(&CGROUP_METRICS, &Vec::from_iter(totals));
+    page.add_families(&CGROUP_METRICS, &Vec::from_iter(totals));
     for (pod, it) in containers(running) {
         for (number, io) in DiskIo::of_cgroup(&|file| deps.cgroups().read(&pod.pod, &it.container.id, "blkio", file)) {
             let device = cgroup::device_path(&number).unwrap_or(number);
             disks.push((format!("{},device={device:?}", labels(pod, it)), io));
         }
     }
-    page.table(&DISK_IO_METRICS, &disks);
+    page.add_families(&DISK_IO_METRICS, &disks);
     for resource in Pressure::RESOURCES {
         let (mut waiting, mut stalled) = (Vec::new(), Vec::new());
         for (pod, it) in containers(running) {
@@ -326,7 +326,7 @@ fn volume_counts(deps: &dyn StatsDeps, entries: &[Arc<PodEntry>]) -> BTreeMap<St
     for entry in entries {
         let pod = entry.desired().pod;
         let is_needed = !spec::is_terminal(&pod);
-        for (name, plugin) in volume_manager::plugins(&pod, &deps.settings().pod_dir(&entry.uid)) {
+        for (name, plugin) in volume_manager::volume_plugins(&pod, &deps.settings().pod_dir(&entry.uid)) {
             let is_mounted = entry.volumes.lock().as_ref().is_some_and(|all| all.path(name).is_some());
             for (state, is_counted) in [("desired_state_of_world", is_needed), ("actual_state_of_world", is_mounted)] {
                 *counts.entry(format!("plugin_name={plugin:?},state={state:?}")).or_default() += f64::from(is_counted);
@@ -386,12 +386,12 @@ pub(crate) async fn kubelet_metrics(
         let claim = volume.claim?;
         Some((format!("namespace={:?},persistentvolumeclaim={:?}", claim.namespace, claim.name), volume.disk))
     }));
-    own.table(&PVC_METRICS, &Vec::from_iter(claims));
+    own.add_families(&PVC_METRICS, &Vec::from_iter(claims));
     MetricsPage(own.0 + &health.metrics().encode()).respond(headers)
 }
 
 /// Serves `/metrics/probes`.
-pub(crate) fn probes(headers: &HeaderMap, pods: &Pods) -> Response<Body> {
+pub(crate) fn probe_metrics(headers: &HeaderMap, pods: &Pods) -> Response<Body> {
     let (mut page, mut samples) = (MetricsPage::default(), Vec::new());
     for entry in pods.all() {
         let (pod, uid) = (entry.desired().pod, &entry.uid);

@@ -13,7 +13,7 @@ use nix::fcntl::{OFlag, OpenHow, ResolveFlag, openat2};
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, percent_decode_str, utf8_percent_encode};
 use tokio::sync::mpsc;
 
-use crate::body::{self, Body, page, text};
+use crate::body::{self, Body, content_response, text};
 
 pub const ROOT: &str = "/var/log";
 /// The characters to escape in links, because they are special in URLs or HTML.
@@ -63,13 +63,13 @@ fn respond(file: File, relative_path: &str) -> Response<Body> {
             }
             response
         }
-        Ok((true, ..)) => page(StatusCode::OK, "text/html; charset=utf-8", list(&file)),
-        Ok((_, true, length)) => content(file, length),
+        Ok((true, ..)) => content_response(StatusCode::OK, "text/html; charset=utf-8", directory_listing(&file)),
+        Ok((_, true, length)) => stream_file(file, length),
         _ => text(StatusCode::FORBIDDEN, "403 Forbidden\n"),
     }
 }
 
-fn list(dir: &File) -> String {
+fn directory_listing(dir: &File) -> String {
     use std::os::fd::AsRawFd;
     let path = format!("/proc/self/fd/{}", dir.as_raw_fd());
     let entries = std::fs::read_dir(path).into_iter().flatten().flatten();
@@ -91,7 +91,7 @@ fn escape(text: &str) -> String {
 }
 
 /// Streams the first `length` bytes, so that the response ends even if the log keeps growing.
-fn content(file: File, length: u64) -> Response<Body> {
+fn stream_file(file: File, length: u64) -> Response<Body> {
     let (sender, chunks) = mpsc::channel(BUFFERED_CHUNKS);
     tokio::task::spawn_blocking(move || {
         let mut rest = file.take(length);

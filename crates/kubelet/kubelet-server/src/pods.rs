@@ -14,7 +14,7 @@ pub fn list(pods: &Pods) -> Response<Body> {
     respond(&json!({"kind": "PodList", "apiVersion": "v1", "metadata": {}, "items": pods}))
 }
 
-pub async fn running(cri: &cri::Client) -> Response<Body> {
+pub async fn list_running_pods(cri: &cri::Client) -> Response<Body> {
     let sandboxes = cri.list_pod_sandbox(cri::v1::ListPodSandboxRequest::default());
     let containers = cri.list_containers(cri::v1::ListContainersRequest::default());
     let pods = match tokio::try_join!(sandboxes, containers) {

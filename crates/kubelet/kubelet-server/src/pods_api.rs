@@ -76,14 +76,14 @@ impl grpc::Service for Service {
             }
             match method.strip_prefix("/v1alpha1.Pods/") {
                 Some("ListPods") => {
-                    let list = self.compute(|pods| pods.values().flat_map(response_field).collect());
+                    let list = self.compute(|pods| pods.values().flat_map(encode_response_field).collect());
                     Ok(grpc::unary(list.await?))
                 }
                 Some("GetPod") => {
                     let request =
                         GetPodRequest::decode(message).map_err(|e| Status::invalid_argument(e.to_string()))?;
                     let missing = || Status::not_found(format!("pod with UID {} not found", request.pod_uid));
-                    Ok(grpc::unary(response_field(&self.pods.get(&request.pod_uid).ok_or_else(missing)?.pod())))
+                    Ok(grpc::unary(encode_response_field(&self.pods.get(&request.pod_uid).ok_or_else(missing)?.pod())))
                 }
                 Some("WatchPods") => {
                     let slot = self.watches.clone().try_acquire_owned();
@@ -114,7 +114,7 @@ impl Service {
                 tokio::time::sleep(WATCH_INTERVAL).await;
                 changes.mark_unchanged();
             }
-            let (batch, current) = service.compute(move |now| (events(sent.as_ref(), &now), now)).await.ok()?;
+            let (batch, current) = service.compute(move |now| (diff_events(sent.as_ref(), &now), now)).await.ok()?;
             Some((stream::iter(batch), (service, changes, slot, Some(current))))
         });
         batches.flatten().map(|event| event.encode_to_vec())
@@ -126,12 +126,12 @@ fn encode(pod: &Pod) -> Vec<u8> {
 }
 
 /// Encodes a pod as field 1, where both `GetPodResponse` and `ListPodsResponse` have it.
-fn response_field(pod: &Pod) -> Vec<u8> {
+fn encode_response_field(pod: &Pod) -> Vec<u8> {
     protobuf::field(1, &encode(pod))
 }
 
 /// Returns the events that take a client from `sent` to `current`. `sent` is `None` at the start of a watch.
-fn events(sent: Option<&Snapshot>, current: &Snapshot) -> Vec<WatchPodsEvent> {
+fn diff_events(sent: Option<&Snapshot>, current: &Snapshot) -> Vec<WatchPodsEvent> {
     let event = |event_type, pod| WatchPodsEvent { event_type, pod: encode(pod) };
     let gone = sent.into_iter().flatten().filter(|(uid, _)| !current.contains_key(*uid));
     let changed = current.iter().filter_map(|(uid, pod)| match sent.and_then(|sent| sent.get(uid)) {
@@ -155,11 +155,11 @@ mod tests {
             }))
         };
         let (first, second) = (snapshot([("a", 1), ("b", 1), ("c", 1)]), snapshot([("b", 1), ("c", 2), ("d", 1)]));
-        let types = Vec::from_iter(events(None, &first).iter().map(|event| event.event_type));
+        let types = Vec::from_iter(diff_events(None, &first).iter().map(|event| event.event_type));
         assert_eq!(types, [ADDED, ADDED, ADDED, INITIAL_SYNC_COMPLETE]);
         let expected = [(DELETED, &first["a"]), (MODIFIED, &second["c"]), (ADDED, &second["d"])];
         let expected = expected.map(|(event_type, pod)| WatchPodsEvent { event_type, pod: encode(pod) });
-        assert_eq!(events(Some(&first), &second), expected);
-        assert_eq!(events(Some(&second), &second), []);
+        assert_eq!(diff_events(Some(&first), &second), expected);
+        assert_eq!(diff_events(Some(&second), &second), []);
     }
 }

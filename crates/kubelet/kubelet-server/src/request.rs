@@ -54,7 +54,7 @@ pub async fn pod(pods: &Pods, namespace: &str, name: &str, uid: Option<&str>) ->
     Ok(entry)
 }
 
-pub fn running(entry: &PodEntry, name: &str) -> Result<Container, ErrorResponse> {
+pub fn running_container(entry: &PodEntry, name: &str) -> Result<Container, ErrorResponse> {
     let view = entry.view();
     let instance = view.runtime.latest(name).filter(|c| c.is_running()).cloned();
     instance.ok_or_else(|| body::error(StatusCode::NOT_FOUND, format!("container not found (\"{name}\")")))

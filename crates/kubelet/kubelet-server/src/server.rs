@@ -21,11 +21,11 @@ use nix::sys::socket::{setsockopt, sockopt};
 use serde_json::json;
 use tokio::net::{TcpListener, TcpStream};
 use tokio_rustls::TlsAcceptor;
-use traces::{Caller, Provider, Span};
+use traces::{CallerTrust, Provider, Span};
 
 use crate::auth::{Attributes, Authenticator, ClientCertificate};
 use crate::body::{self, Body, flatten, not_found, text};
-use crate::preauth::Budget;
+use crate::preauth::PreauthBudget;
 use crate::request::Query;
 use crate::stats::StatsDeps;
 use crate::{checkpoint, log_query, logs, metrics, node_logs, pods, streams, tls, volume_moves};
@@ -46,7 +46,7 @@ pub struct Server {
     z_pages: Health,
     authenticator: Authenticator,
     tracing: Option<Provider>,
-    preauth: Budget,
+    preauth: PreauthBudget,
 }
 
 impl Server {
@@ -60,7 +60,7 @@ impl Server {
     ) -> Server {
         let z_pages = Health::new();
         daemon::z_pages::register(&z_pages, "kubelet", Flags::command);
-        Server { deps, pods, health, z_pages, authenticator, tracing, preauth: Budget::new() }
+        Server { deps, pods, health, z_pages, authenticator, tracing, preauth: PreauthBudget::new() }
     }
 
     pub async fn run(self, listener: TcpListener, tls: tls::Tls) {
@@ -123,7 +123,7 @@ impl Server {
         peer: Option<&PeerCertificates>,
         authorized: &CancellationToken,
     ) -> Response<Body> {
-        if let Some(refusal) = daemon::framing::refusal(&request) {
+        if let Some(refusal) = daemon::framing::reject_ambiguous_framing(&request) {
             return refusal.map(body::full);
         }
         let identity = match self.authenticator.authenticate(ClientCertificate::of(peer), request.headers()).await {
@@ -157,7 +157,7 @@ impl Server {
                 text(StatusCode::METHOD_NOT_ALLOWED, "logs endpoint is disabled.\n")
             }
             ["pods"] if read => pods::list(&self.pods),
-            ["runningpods"] if read => Box::pin(pods::running(self.deps.cri())).await,
+            ["runningpods"] if read => Box::pin(pods::list_running_pods(self.deps.cri())).await,
             ["configz"] if read => {
                 let mut shown = json!(config);
                 if let Some(policy) = self.deps.cgroups().memory_qos() {
@@ -190,17 +190,17 @@ impl Server {
             }
             ["stats", name @ "summary"] | ["metrics", name @ ("resource" | "cadvisor")] if read => {
                 let query = request.uri().query().unwrap_or_default();
-                Box::pin(metrics::usage(request.headers(), &self.deps, &self.pods, name, query)).await
+                Box::pin(metrics::serve_usage(request.headers(), &self.deps, &self.pods, name, query)).await
             }
             ["metrics"] if read => {
                 Box::pin(metrics::kubelet_metrics(request.headers(), &self.deps, &self.pods, &self.health)).await
             }
-            ["metrics", "probes"] if read => metrics::probes(request.headers(), &self.pods),
+            ["metrics", "probes"] if read => metrics::probe_metrics(request.headers(), &self.pods),
             ["healthz" | "livez" | "readyz", ..] | ["metrics", "slis"] | ["flagz" | "statusz"] if read => {
                 let pages = if matches!(parts[0], "flagz" | "statusz") { &self.z_pages } else { &self.health };
                 let answer = pages.respond(&path, request.uri().query().unwrap_or_default());
                 match answer.map(|answer| daemon::exposition::negotiate(request.headers(), answer)) {
-                    Some((status, kind, page)) => body::page(status, kind, page),
+                    Some((status, kind, page)) => body::content_response(status, kind, page),
                     None => not_found(),
                 }
             }
@@ -213,7 +213,7 @@ impl Server {
 fn span(provider: &Provider, request: &Request<Incoming>) -> Span {
     let path = request.uri().path();
     let route = path.match_indices('/').nth(1).map_or(path, |(end, _)| &path[..end]);
-    let span = provider.server(route, request.headers(), Caller::Trusted, Duration::ZERO);
+    let span = provider.start_server_span(route, request.headers(), CallerTrust::Trusted, Duration::ZERO);
     span.with("http.request.method", request.method()).with("url.path", path)
 }
 

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use cri::v1::{AttachRequest, ExecRequest, ExecSyncResponse, PortForwardRequest};
-use daemon::join::{FrameAligned, join};
+use daemon::join::{FrameAligned, copy_bidirectional};
 use http::{Request, Response, StatusCode, header};
 use hyper::body::Incoming;
 use hyper_util::rt::TokioIo;
@@ -11,7 +11,7 @@ use kubelet_pods::manager::Pods;
 
 use crate::body::{self, Body, ErrorResponse, text};
 use crate::request::{self, Query};
-use crate::streaming::bridge::{self, Streams, Subprotocol, V4};
+use crate::streaming::bridge::{self, RequestedStreams, Subprotocol, V4};
 use crate::streaming::stdin_guard::StdinGuard;
 use crate::streaming::tunnel;
 use crate::streaming::upgrade::{self, STREAM_PROTOCOL, UpgradeProtocol};
@@ -20,7 +20,7 @@ const TUNNEL_PROTOCOL: &str = "SPDY/3.1+portforward.k8s.io";
 const PORT_FORWARD_PROTOCOL: &str = "portforward.k8s.io";
 
 /// Parses `{verb}/{namespace}/{pod}/{container}`. The pod's UID may come before the container.
-fn target<'a>(parts: &[&'a str]) -> Option<(&'a str, &'a str, Option<&'a str>, &'a str)> {
+fn parse_target_path<'a>(parts: &[&'a str]) -> Option<(&'a str, &'a str, Option<&'a str>, &'a str)> {
     match parts {
         [_, namespace, pod, container] => Some((namespace, pod, None, container)),
         [_, namespace, pod, uid, container] => Some((namespace, pod, Some(uid), container)),
@@ -30,10 +30,10 @@ fn target<'a>(parts: &[&'a str]) -> Option<(&'a str, &'a str, Option<&'a str>, &
 
 /// Parses the requested streams. The API server renames `stdin`, `stdout` and `stderr` to `input`, `output` and
 /// `error`.
-fn streams(query: &Query) -> Result<Streams, ErrorResponse> {
+fn parse_requested_streams(query: &Query) -> Result<RequestedStreams, ErrorResponse> {
     let either = |one: &str, other: &str| query.flag(one) || query.flag(other);
     let tty = query.flag("tty");
-    let streams = Streams {
+    let streams = RequestedStreams {
         stdin: either("input", "stdin"),
         stdout: either("output", "stdout"),
         stderr: either("error", "stderr") && !tty,
@@ -51,12 +51,12 @@ pub async fn exec_or_attach(
     request: Request<Incoming>,
     parts: &[&str],
 ) -> Result<Response<Body>, ErrorResponse> {
-    let (namespace, pod, uid, container) = target(parts).ok_or_else(body::not_found)?;
+    let (namespace, pod, uid, container) = parse_target_path(parts).ok_or_else(body::not_found)?;
     let query = Query::of(request.uri());
-    let streams = streams(&query)?;
+    let streams = parse_requested_streams(&query)?;
     let entry = request::pod(pods, namespace, pod, uid).await?;
-    let instance = request::running(&entry, container)?;
-    let Streams { stdin, stdout, stderr, tty } = streams;
+    let instance = request::running_container(&entry, container)?;
+    let RequestedStreams { stdin, stdout, stderr, tty } = streams;
     let url = if parts[0] == "exec" {
         if stdin && let Some(guard) = StdinGuard::prepare(cri, &instance.id).await {
             let (cri, id) = (cri.clone(), instance.id.clone());
@@ -74,8 +74,8 @@ pub async fn exec_or_attach(
         cri.attach(message).await.map_err(internal_error)?.url
     };
     match upgrade::requested_protocol(request.headers()) {
-        Some(UpgradeProtocol::WebSocket) => websocket(request, &url, streams).await,
-        Some(UpgradeProtocol::Spdy) => spdy(request, &url).await,
+        Some(UpgradeProtocol::WebSocket) => serve_websocket(request, &url, streams).await,
+        Some(UpgradeProtocol::Spdy) => serve_spdy(request, &url).await,
         None => Err(body::error(StatusCode::BAD_REQUEST, "unable to upgrade: missing upgrade headers in request")),
     }
 }
@@ -84,10 +84,10 @@ fn internal_error(error: impl std::fmt::Display) -> ErrorResponse {
     body::error(StatusCode::INTERNAL_SERVER_ERROR, format!("{error:#}"))
 }
 
-async fn websocket(
+async fn serve_websocket(
     mut request: Request<Incoming>,
     url: &str,
-    streams: Streams,
+    streams: RequestedStreams,
 ) -> Result<Response<Body>, ErrorResponse> {
     let protocol = upgrade::negotiate(request.headers(), &bridge::PROTOCOLS);
     if protocol.is_none() && request.headers().contains_key(header::SEC_WEBSOCKET_PROTOCOL) {
@@ -109,7 +109,7 @@ async fn websocket(
 }
 
 /// Relays a SPDY client to the runtime without parsing its frames.
-async fn spdy(request: Request<Incoming>, url: &str) -> Result<Response<Body>, ErrorResponse> {
+async fn serve_spdy(request: Request<Incoming>, url: &str) -> Result<Response<Body>, ErrorResponse> {
     let offered = upgrade::header_list(request.headers(), STREAM_PROTOCOL);
     let runtime = upgrade::connect(url, &offered).await.map_err(internal_error)?;
     Ok(relay(request, runtime))
@@ -124,8 +124,8 @@ fn relay(mut request: Request<Incoming>, runtime: upgrade::RuntimeStream) -> Res
     tokio::spawn(async move {
         let Ok(client) = upgraded.await.map(TokioIo::new) else { return };
         match protocol {
-            Some(UpgradeProtocol::WebSocket) => join(FrameAligned::new(client), runtime.io).await,
-            _ => join(client, runtime.io).await,
+            Some(UpgradeProtocol::WebSocket) => copy_bidirectional(FrameAligned::new(client), runtime.io).await,
+            _ => copy_bidirectional(client, runtime.io).await,
         }
     });
     response
@@ -155,7 +155,7 @@ pub async fn port_forward(
     let url = cri.port_forward(PortForwardRequest { pod_sandbox_id: sandbox, port }).await;
     let url = url.map_err(internal_error)?.url;
     match upgrade::requested_protocol(request.headers()) {
-        Some(UpgradeProtocol::Spdy) => return spdy(request, &url).await,
+        Some(UpgradeProtocol::Spdy) => return serve_spdy(request, &url).await,
         Some(UpgradeProtocol::WebSocket) => {}
         None => {
             return Err(body::error(StatusCode::BAD_REQUEST, "unable to upgrade: missing upgrade headers in request"));
@@ -173,7 +173,7 @@ pub async fn port_forward(
     tokio::spawn(async move {
         let Ok(upgraded) = upgraded.await else { return };
         let client = upgrade::open_websocket(TokioIo::new(upgraded)).await;
-        tunnel::websocket(client, runtime.io).await;
+        tunnel::relay_websocket(client, runtime.io).await;
     });
     Ok(response)
 }
@@ -185,9 +185,9 @@ pub async fn run(
     request: &Request<Incoming>,
     parts: &[&str],
 ) -> Result<Response<Body>, ErrorResponse> {
-    let (namespace, pod, uid, container) = target(parts).ok_or_else(body::not_found)?;
+    let (namespace, pod, uid, container) = parse_target_path(parts).ok_or_else(body::not_found)?;
     let entry = request::pod(pods, namespace, pod, uid).await?;
-    let instance = request::running(&entry, container)?;
+    let instance = request::running_container(&entry, container)?;
     let query = Query::of(request.uri());
     let command = query.get("cmd").unwrap_or_default();
     let words = command.split(' ').map(ToOwned::to_owned).collect();
@@ -199,7 +199,7 @@ fn run_response(command: &str, done: ExecSyncResponse) -> Response<Body> {
         let (code, stderr) = (done.exit_code, String::from_utf8_lossy(&done.stderr));
         return text(StatusCode::INTERNAL_SERVER_ERROR, format!("command '{command}' exited with {code}: {stderr}"));
     }
-    body::page(StatusCode::OK, body::TEXT, [done.stdout, done.stderr].concat())
+    body::content_response(StatusCode::OK, body::TEXT, [done.stdout, done.stderr].concat())
 }
 
 #[cfg(test)]

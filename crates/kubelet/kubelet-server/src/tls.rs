@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use anyhow::Context;
 use daemon::tls::trust::ClientTrust;
-use daemon::tls::{ClientAuth, ReloadingCert, server_config_under};
+use daemon::tls::{ClientAuth, ReloadingCert, server_config_with_policy};
 use jiff::Timestamp;
 use kubelet_config::settings::Settings;
 use kubelet_node::certificates::{Role, write_private};
@@ -31,7 +31,7 @@ pub fn config(settings: &Settings) -> anyhow::Result<Tls> {
     let clients = ca.map(ClientTrust::load).transpose()?;
     let client_auth = clients.as_ref().map_or(ClientAuth::None, ClientAuth::Requested);
     Ok(Tls {
-        config: Arc::new(server_config_under(&settings.config.tls_policy()?, cert, client_auth, &["http/1.1"])?),
+        config: Arc::new(server_config_with_policy(&settings.config.tls_policy()?, cert, client_auth, &["http/1.1"])?),
         clients,
     })
 }

@@ -5,7 +5,7 @@
 use http::{HeaderValue, Method, Request, Response, StatusCode, header};
 use hyper::body::Incoming;
 use hyper_util::rt::TokioIo;
-use kubelet_common::object_cache::is_name;
+use kubelet_common::object_cache::is_valid_name;
 use kubelet_config::settings::Settings;
 use kubelet_volumes::transfer::{Copy, Pass, Volume};
 use local_volumes::moves::PROTOCOL;
@@ -23,7 +23,7 @@ pub async fn serve(
     if request.method() != Method::POST {
         return text(StatusCode::METHOD_NOT_ALLOWED, "405: Method Not Allowed");
     }
-    let Some(client) = client.filter(|_| is_name(name)) else { return not_found() };
+    let Some(client) = client.filter(|_| is_valid_name(name)) else { return not_found() };
     let upgrades = request.headers().get(header::UPGRADE).is_some_and(|protocol| protocol == PROTOCOL);
     if upgrades != matches!(operation, "send" | "receive") {
         return text(StatusCode::BAD_REQUEST, format!("send and receive, and only they, upgrade to {PROTOCOL}"));
@@ -32,23 +32,23 @@ pub async fn serve(
     let (run, volume) = (query.get("run").unwrap_or_default(), Volume::get(settings, client, name));
     let respond = async {
         Ok::<_, String>(match (operation, query.get("pass").and_then(Pass::parse)) {
-            ("prepare", _) => body::json(&volume.await?.prepare().await?),
-            ("record", _) => body::json(&volume.await?.record().await?),
+            ("prepare", _) => body::json(&volume.await?.prepare_move().await?),
+            ("record", _) => body::json(&volume.await?.save_record().await?),
             ("inventory", _) => body::json(&volume.await?.take_inventory(run).await?),
-            ("changes", _) => match volume.await?.changes(run).await? {
-                Some(list) => body::page(StatusCode::OK, "application/octet-stream", list),
+            ("changes", _) => match volume.await?.changed_files(run).await? {
+                Some(list) => body::content_response(StatusCode::OK, "application/octet-stream", list),
                 None => text(StatusCode::NO_CONTENT, ""),
             },
-            ("finish", _) => body::json(&volume.await?.finish().await?),
-            ("send", _) => upgrade(request, volume.await?.send(run).await?),
-            ("receive", Some(pass)) => upgrade(request, Volume::receive(settings, client, name, pass).await?),
+            ("finish", _) => body::json(&volume.await?.sync_and_digest_links().await?),
+            ("send", _) => upgrade_and_copy(request, volume.await?.send(run).await?),
+            ("receive", Some(pass)) => upgrade_and_copy(request, Volume::receive(settings, client, name, pass).await?),
             _ => not_found(),
         })
     };
     Box::pin(respond).await.unwrap_or_else(|error| text(StatusCode::CONFLICT, error))
 }
 
-fn upgrade(request: Request<Incoming>, copy: Copy) -> Response<Body> {
+fn upgrade_and_copy(request: Request<Incoming>, copy: Copy) -> Response<Body> {
     tokio::spawn(async move {
         if let Ok(connection) = hyper::upgrade::on(request).await {
             Box::pin(copy.run(TokioIo::new(connection))).await;

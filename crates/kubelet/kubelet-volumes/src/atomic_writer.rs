@@ -40,7 +40,7 @@ pub struct File {
 /// The files of a volume, by relative path.
 pub type Files = BTreeMap<String, File>;
 
-pub(crate) fn current_set(dir: &Path) -> PathBuf {
+pub(crate) fn current_data_dir(dir: &Path) -> PathBuf {
     dir.join(DATA_LINK)
 }
 
@@ -64,7 +64,7 @@ pub(crate) fn write(dir: &Path, files: &Files, fs_group: Option<i64>, points: &[
     // These steps also run without a change, because the kubelet may have exited before them last time.
     let parents = points.iter().flat_map(|point| point.ancestors().skip(1)).chain([Path::new("")]);
     BTreeSet::from_iter(parents).into_iter().try_for_each(|parent| link_entries(dir, parent, files))?;
-    remove_old_sets(dir)?;
+    remove_old_data_dirs(dir)?;
     Ok(is_changed)
 }
 
@@ -74,7 +74,7 @@ fn publish(dir: &Path, files: &Files, gid: Option<u32>) -> io::Result<bool> {
     if current.as_ref().is_some_and(|name| has_files(&dir.join(name), files)) {
         return Ok(false);
     }
-    let new_set = create_set_dir(dir)?;
+    let new_set = create_data_dir(dir)?;
     if current.is_none() {
         // Mode 0777 matches upstream, for programs that check it. The mount is read-only anyway.
         std::fs::set_permissions(dir, std::fs::Permissions::from_mode(dir.metadata()?.permissions().mode() | 0o777))?;
@@ -89,13 +89,13 @@ fn publish(dir: &Path, files: &Files, gid: Option<u32>) -> io::Result<bool> {
 }
 
 /// Keeps those in which a directory is mounted. A mounted file needs no such care, as it stays readable once unlinked.
-fn remove_old_sets(dir: &Path) -> io::Result<()> {
+fn remove_old_data_dirs(dir: &Path) -> io::Result<()> {
     let current = std::fs::read_link(dir.join(DATA_LINK))?;
     for entry in std::fs::read_dir(dir)?.flatten() {
         let name = entry.file_name();
         if name.as_encoded_bytes().starts_with(b"..") && name != current.as_os_str() && entry.file_type()?.is_dir() {
             let (_guard, set) = (REMOVAL_LOCK.lock(), entry.path());
-            if !mount_table::read()?.iter().any(|mount| uses_set(mount, &set)) {
+            if !mount_table::read()?.iter().any(|mount| uses_data_dir(mount, &set)) {
                 std::fs::remove_dir_all(set)?;
             }
         }
@@ -104,7 +104,7 @@ fn remove_old_sets(dir: &Path) -> io::Result<()> {
 }
 
 /// Whether the source or the target of `mount` is inside the data directory `set`.
-fn uses_set(mount: &Mount, set: &Path) -> bool {
+fn uses_data_dir(mount: &Mount, set: &Path) -> bool {
     // Compare inodes, because the data directories of different volumes can have the same name.
     let identity = |path: &Path| path.metadata().ok().filter(|it| it.is_dir()).map(|it| (it.dev(), it.ino()));
     let is_same_dir = |ours: &Path, other: &Path| identity(ours).is_some_and(|id| identity(other) == Some(id));
@@ -136,7 +136,7 @@ fn ensure_mount_point(dir: &Path, point: &Path, file: Option<&File>, gid: Option
         // An earlier release left the mount point in the data directory. A container's mount follows the rename.
         std::fs::rename(&in_set, &path)?;
         std::fs::copy(&path, &in_set)?;
-        file.map_or(Ok(()), |file| set_access(&in_set, file, gid))?;
+        file.map_or(Ok(()), |file| set_owner_and_mode(&in_set, file, gid))?;
     }
     if path.is_dir() || (file.is_none() && !path.exists()) {
         return std::fs::create_dir_all(path);
@@ -150,7 +150,7 @@ fn ensure_mount_point(dir: &Path, point: &Path, file: Option<&File>, gid: Option
         opened.write_all(data)?;
         opened.set_len(data.len() as u64)?;
     }
-    file.map_or(Ok(()), |file| set_access(&path, file, gid))
+    file.map_or(Ok(()), |file| set_owner_and_mode(&path, file, gid))
 }
 
 fn has_content(path: &Path, expected: &[u8]) -> bool {
@@ -203,7 +203,7 @@ fn list_files(dir: &Path) -> BTreeSet<PathBuf> {
 }
 
 /// Creates a data directory, with a name that no earlier one has.
-fn create_set_dir(dir: &Path) -> io::Result<String> {
+fn create_data_dir(dir: &Path) -> io::Result<String> {
     let stamp = jiff::Timestamp::now().strftime("..%Y_%m_%d_%H_%M_%S").to_string();
     for serial in 0..10_000u32 {
         let name = format!("{stamp}.{serial:04}");
@@ -229,12 +229,12 @@ fn write_files(dir: &Path, files: &Files, gid: Option<u32>) -> io::Result<()> {
             }
         }
         std::fs::write(&path, &file.data)?;
-        set_access(&path, file, gid)?;
+        set_owner_and_mode(&path, file, gid)?;
     }
     Ok(())
 }
 
-fn set_access(path: &Path, file: &File, gid: Option<u32>) -> io::Result<()> {
+fn set_owner_and_mode(path: &Path, file: &File, gid: Option<u32>) -> io::Result<()> {
     if file.uid.is_some() || gid.is_some() {
         chown(path, file.uid, gid)?;
     }
@@ -346,7 +346,7 @@ pub(crate) mod tests {
     fn a_file_that_a_container_has_leased_is_replaced_not_waited_for() {
         let (dir, same) = (tempfile::tempdir().expect("a temporary directory"), files(&[("a", "1")]));
         write(dir.path(), &same, None, &[]).expect("written");
-        let _held = crate::file_lease::leased(&dir.path().join("a"));
+        let _held = crate::file_lease::hold_file_lease(&dir.path().join("a"));
         assert!(write(dir.path(), &same, None, &[]).expect("written"));
     }
 }

@@ -17,7 +17,7 @@ use prometheus_client::registry::Registry;
 use serde_json::{Value, json};
 use tokio::sync::watch;
 
-use crate::certificates::{Setup, trust_bundles};
+use crate::certificates::{VolumeSetup, trust_bundles};
 use crate::token::Tokens;
 use crate::volume::Result;
 use crate::{atomic_writer, projection};
@@ -92,14 +92,14 @@ impl Fixture {
         let pod = json!({"metadata": {"name": "p", "namespace": "ns", "uid": "u"}, "spec": {"containers": [],
             "serviceAccountName": "s", "volumes": [{"name": "v", "projected": {"sources": [source]}}]}});
         let pod: Pod = serde_json::from_value(pod).expect("a pod");
-        let volume = projection::of(&crate::volume::list(&pod)[0]).expect("a projection");
-        let setup = Setup {
+        let volume = projection::projection_of(&crate::volume::list(&pod)[0]).expect("a projection");
+        let setup = VolumeSetup {
             certificates: &self.tokens.certificates,
             settings: &self.settings,
             events: &Events::new(None),
             pod: &pod,
             volume: "v",
-            published: &atomic_writer::current_set(self.dir.path()),
+            published: &atomic_writer::current_data_dir(self.dir.path()),
         };
         let (objects, downward) = (ObjectCache::new(None), DownwardValues::default());
         let payload = projection::payload(&objects, &self.tokens, &volume, &downward, &setup).await?;
@@ -139,7 +139,7 @@ impl Fixture {
 }
 
 fn pem(der: &[u8]) -> String {
-    pki::request::in_pem(der)
+    pki::request::certificate_pem(der)
 }
 
 fn certificate() -> Value {
@@ -168,7 +168,7 @@ fn bundles_are_selected_by_name_or_by_signer_and_labels() {
         (json!({"signerName": "a.io/b", "labelSelector": {"matchLabels": {"live": "yes"}}}), Some("12")),
         (json!({"signerName": "a.io/b"}), None),
     ] {
-        let found = trust_bundles::contents(&serde_json::from_value(source.clone()).expect("a source"), &bundles);
+        let found = trust_bundles::merged_pem(&serde_json::from_value(source.clone()).expect("a source"), &bundles);
         assert_eq!(found.ok(), expected.map(|ders| ders.bytes().map(|der| pem(&[der])).collect()), "{source}");
     }
 }

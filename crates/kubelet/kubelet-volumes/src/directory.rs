@@ -26,12 +26,12 @@ pub(crate) fn ensure_dir(path: &Path) -> Result<bool> {
 
 /// Creates a directory that other users of the host cannot enter. The files below it have the modes that containers
 /// need, and so include world-readable tokens, world-writable directories and any setuid files that pods create.
-pub fn create_private(path: &Path) -> std::io::Result<()> {
+pub fn create_private_dir(path: &Path) -> std::io::Result<()> {
     std::fs::create_dir_all(path)?;
     std::fs::set_permissions(path, std::fs::Permissions::from_mode(path.metadata()?.permissions().mode() & !0o007))
 }
 
-pub(crate) fn tmpfs(path: &Path, size_bytes: Option<i64>) -> Result<()> {
+pub(crate) fn ensure_tmpfs(path: &Path, size_bytes: Option<i64>) -> Result<()> {
     let size = size_bytes.map(|size| format!("size={size}"));
     // Kernels before 6.4 do not support `noswap`.
     mount("tmpfs", path, Some(format!("noswap,{}", size.as_deref().unwrap_or_default())))
@@ -73,7 +73,7 @@ pub(crate) fn empty_dir(
     }
     match medium {
         "" => std::fs::create_dir_all(path).map_err(path_error(path))?,
-        "Memory" => tmpfs(path, settings.memory_bytes)?,
+        "Memory" => ensure_tmpfs(path, settings.memory_bytes)?,
         huge if huge.starts_with("HugePages") => {
             mount("hugetlbfs", path, settings.memory_bytes.map(|size| format!("pagesize={size}")))?
         }

@@ -51,7 +51,7 @@ impl Disk {
 
     /// Measures a directory that shares its file system with others.
     pub(crate) fn measure_directory(dir: &Path) -> Option<Disk> {
-        if has_foreign_mount(dir) { None } else { Some(Disk::at(dir)?.with_usage(walk(dir))) }
+        if has_foreign_mount(dir) { None } else { Some(Disk::at(dir)?.with_usage(walk_usage(dir))) }
     }
 
     /// Converts the usage that a CSI driver reports. Returns `None` if that is empty.
@@ -84,11 +84,11 @@ impl Disk {
 
 /// Returns the usage of the files below a directory, excluding other file systems that are mounted there.
 pub fn usage_below(dir: &Path) -> DirectoryUsage {
-    if has_foreign_mount(dir) { DirectoryUsage::default() } else { walk(dir) }
+    if has_foreign_mount(dir) { DirectoryUsage::default() } else { walk_usage(dir) }
 }
 
 /// Like [`usage_below`], even if the directory is a mount point.
-pub(crate) fn walk(dir: &Path) -> DirectoryUsage {
+pub(crate) fn walk_usage(dir: &Path) -> DirectoryUsage {
     let mut used = DirectoryUsage::default();
     let Ok(dir) = dir.canonicalize() else { return used };
     let Ok(top) = std::fs::symlink_metadata(&dir) else { return used };

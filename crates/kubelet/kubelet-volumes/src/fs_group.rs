@@ -22,14 +22,14 @@ use crate::volume::Result;
 const MAX_DEPTH: usize = 256;
 
 #[derive(Clone, Copy, Debug)]
-pub struct Group {
+pub struct FsGroup {
     pub id: u32,
     /// Set by `fsGroupChangePolicy: OnRootMismatch`: a volume whose top directory already has the group is left
     /// unchanged.
     pub on_root_mismatch: bool,
 }
 
-impl Group {
+impl FsGroup {
     pub fn of(pod: &Pod) -> Option<Self> {
         let context = pod.spec.as_ref()?.security_context.as_ref()?;
         let on_root_mismatch = context.fs_group_change_policy.as_deref() == Some("OnRootMismatch");
@@ -37,7 +37,7 @@ impl Group {
     }
 }
 
-pub async fn apply_fs_group(dir: &Path, group: Option<Group>) -> Result<()> {
+pub async fn apply_fs_group(dir: &Path, group: Option<FsGroup>) -> Result<()> {
     let Some(group) = group else { return Ok(()) };
     let (top, token) = (dir.to_owned(), interrupt::token());
     let done =
@@ -47,7 +47,7 @@ pub async fn apply_fs_group(dir: &Path, group: Option<Group>) -> Result<()> {
 
 /// Applies the group recursively. A directory is changed after its contents, so a changed top directory means
 /// completion.
-fn apply_recursively(path: &Path, group: Group, depth: usize, is_cancelled: &dyn Fn() -> bool) -> io::Result<()> {
+fn apply_recursively(path: &Path, group: FsGroup, depth: usize, is_cancelled: &dyn Fn() -> bool) -> io::Result<()> {
     if is_cancelled() {
         return Err(io::Error::other(interrupt::CANCELED));
     }
@@ -89,11 +89,11 @@ mod tests {
         let id = file(&outside).metadata().expect("there").gid();
         file(&volume.join("below/first"));
         std::os::unix::fs::symlink(dir.path(), volume.join("out")).expect("a link");
-        apply_fs_group(&volume, Some(Group { id, on_root_mismatch: true })).await.expect("given");
+        apply_fs_group(&volume, Some(FsGroup { id, on_root_mismatch: true })).await.expect("given");
         assert_eq!((mode(&volume.join("below/first")), mode(&volume) & 0o2070, mode(&outside)), (0o660, 0o2070, 0o600));
         file(&volume.join("second"));
         for (on_root_mismatch, expected) in [(true, 0o600), (false, 0o660)] {
-            apply_fs_group(&volume, Some(Group { id, on_root_mismatch })).await.expect("given");
+            apply_fs_group(&volume, Some(FsGroup { id, on_root_mismatch })).await.expect("given");
             assert_eq!(mode(&volume.join("second")), expected);
         }
     }

@@ -43,7 +43,7 @@ pub fn runtime_image(pod_dir: &Path, volume: &str) -> Option<ImageSpec> {
 }
 
 /// Returns the key of the volume's snapshot in containerd.
-fn key(uid: &str, name: &str) -> String {
+fn snapshot_key(uid: &str, name: &str) -> String {
     format!("volume-{uid}-{name}")
 }
 
@@ -76,7 +76,7 @@ pub(crate) async fn setup(
     if containerd::supports_image_volumes(&runtime.runtime_name, &runtime.runtime_version) {
         checkpoint::write(dir, &volume.name, &PulledImage(pulled.image_ref))?;
     } else {
-        mount_layers(deps.cri(), &image, &key(spec::uid(pod), &volume.name), &path).await?;
+        mount_layers(deps.cri(), &image, &snapshot_key(spec::uid(pod), &volume.name), &path).await?;
     }
     Ok(path)
 }
@@ -84,7 +84,7 @@ pub(crate) async fn setup(
 async fn mount_layers(cri: &cri::Client, image: &str, key: &str, path: &Path) -> Result<()> {
     let layers = containerd::chain_id(cri, image).await?;
     let snapshotter = containerd::runtime_info(cri).await.map_err(|error| error.to_string())?.snapshotter;
-    let mounts = cri::snapshots::view(cri, &snapshotter, key, &layers).await;
+    let mounts = cri::snapshots::create_view(cri, &snapshotter, key, &layers).await;
     std::fs::create_dir_all(path).map_err(mounts::path_error(path))?;
     let path = std::path::absolute(path).map_err(mounts::path_error(path))?;
     for mount in mounts.map_err(|error| error.to_string())? {
@@ -159,7 +159,7 @@ pub(crate) async fn release_snapshots(cri: &cri::Client, uid: &str, names: &[Str
     for name in names {
         let removed = async {
             let snapshotter = containerd::runtime_info(cri).await?.snapshotter;
-            cri::snapshots::remove(cri, &snapshotter, &key(uid, name)).await
+            cri::snapshots::remove(cri, &snapshotter, &snapshot_key(uid, name)).await
         };
         if let Err(error) = removed.await {
             tracing::warn!(%error, pod = uid, volume = name, "failed to remove containerd snapshot of image volume");

@@ -13,18 +13,18 @@ use serde::{Deserialize, Serialize};
 
 /// How a pod mounts a PV that has no CSI driver.
 #[derive(Deserialize, PartialEq, Serialize)]
-pub struct Placement {
+pub struct PvPlacement {
     /// The name of its directory below the plugin's.
     pub name: String,
     /// The options for `mount`, if the PV is a directory that needs more than a plain bind mount.
     pub bind_options: Vec<String>,
 }
 
-impl Checkpoint for Placement {
+impl Checkpoint for PvPlacement {
     const FOLDER: &str = "placements";
 }
 
-pub fn placement(pod_dir: &Path, volume: &Volume) -> Option<Placement> {
+pub fn placement(pod_dir: &Path, volume: &Volume) -> Option<PvPlacement> {
     let is_claim = volume.persistent_volume_claim.is_some() || volume.ephemeral.is_some();
     is_claim.then(|| checkpoint::read(pod_dir, &volume.name)).flatten()
 }
@@ -52,7 +52,7 @@ pub fn linked_host_path(pod_dir: &Path, volume: &Volume) -> Option<PathBuf> {
 }
 
 /// Creates or replaces a symlink, and the directories above it.
-pub fn link(at: &Path, target: &Path) -> Result<(), String> {
+pub fn replace_symlink(at: &Path, target: &Path) -> Result<(), String> {
     let made = at.parent().map_or(Ok(()), std::fs::create_dir_all).and_then(|()| {
         let _ = std::fs::remove_file(at);
         std::os::unix::fs::symlink(target, at)
@@ -62,7 +62,7 @@ pub fn link(at: &Path, target: &Path) -> Result<(), String> {
 
 /// Links a raw block volume at `volumeDevices/PLUGIN/PV_NAME`.
 pub fn link_device(pod_dir: &Path, plugin: &str, pv_name: &str, device: &Path) -> Result<(), String> {
-    link(&pod_dir.join(format!("volumeDevices/kubernetes.io~{plugin}")).join(pv_name), device)
+    replace_symlink(&pod_dir.join(format!("volumeDevices/kubernetes.io~{plugin}")).join(pv_name), device)
 }
 
 /// Returns the host paths of the PVs that one pod has set up.
@@ -103,7 +103,7 @@ mod tests {
     fn links_of_format_versions_1_and_2_are_still_read() {
         let pods = tempfile::tempdir().expect("a temporary directory");
         let (pod, path) = (pods.path().join("u"), PathBuf::from("/data/pvc-1"));
-        link(&pod.join("volumes/kubernetes.io~claim/data"), &path).expect("linked");
+        replace_symlink(&pod.join("volumes/kubernetes.io~claim/data"), &path).expect("linked");
         assert_eq!(linked_host_path(&pod, &Volume { name: "data".into(), ..Volume::default() }).as_ref(), Some(&path));
         assert_eq!(paths_in_use(pods.path()), [path].into());
     }

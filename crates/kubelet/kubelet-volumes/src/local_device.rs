@@ -43,16 +43,16 @@ impl Device {
             return Ok(());
         }
         // The caller gives up after a while, so a slow format must not be followed by a mount in the same task.
-        let prepare = move || self.prepare(&real).map(|()| (Device { path: real, ..self }, guard));
-        let (device, guard) = blocking(prepare).await?;
+        let prepare = move || self.format_or_check(&real).map(|()| (Device { path: real, ..self }, guard));
+        let (device, guard) = run_blocking(prepare).await?;
         let mut mount = Command::new("mount");
         mount.args(["-t", device.fs_type.as_deref().unwrap_or("auto")]);
         mount.args(device.options.iter().flat_map(|option| ["-o", option])).arg(&device.path).arg(target);
         // The lock keeps another pod's fsck from making the device busy.
-        blocking(move || run(&mut mount, 0).map(|_| drop(guard))).await
+        run_blocking(move || run(&mut mount, 0).map(|_| drop(guard))).await
     }
 
-    fn prepare(&self, path: &Path) -> Result<()> {
+    fn format_or_check(&self, path: &Path) -> Result<()> {
         let fs_type = self.fs_type.as_deref().unwrap_or("ext4");
         if !fs_type.bytes().all(|byte| byte.is_ascii_alphanumeric()) {
             return Err(format!("invalid fsType {fs_type:?}"));
@@ -60,7 +60,7 @@ impl Device {
         // blkid reports an unreadable device in the same way as a blank one.
         let mut start = Vec::new();
         std::fs::File::open(path)
-            .and_then(|file| file.take(wiped::START_BYTES as u64).read_to_end(&mut start))
+            .and_then(|file| file.take(wiped::EXAMINED_BYTES as u64).read_to_end(&mut start))
             .map_err(path_error(path))?;
         if start.is_empty() {
             return Err(format!("device {} has size 0", path.display()));
@@ -71,7 +71,7 @@ impl Device {
             return if self.may_format { fsck(path) } else { Ok(()) };
         }
         // A file system with a damaged superblock has no signature either.
-        let wiped = wiped::file_system(&start);
+        let wiped = wiped::detect_file_system(&start);
         if wiped.is_none() && start.iter().any(|byte| *byte != 0) {
             return Err(format!(
                 "refusing to format {}: it has no known file system, but is not blank; repair it, or run mkfs.{fs_type} to erase it",
@@ -108,7 +108,7 @@ pub(crate) fn fsck(path: &Path) -> Result<()> {
 }
 
 /// Grows the file system that is mounted at `target` to the size of its device.
-pub async fn grow(locks: &KeyedMutex, device: &Path, target: &Path) -> Result<()> {
+pub async fn grow_filesystem(locks: &KeyedMutex, device: &Path, target: &Path) -> Result<()> {
     let device = device.canonicalize().map_err(path_error(device))?;
     let (fs_type, _) = file_system(target).ok_or("the volume is not mounted")?;
     let (program, flags, path): (_, &[&str], _) = match &*fs_type {
@@ -120,10 +120,10 @@ pub async fn grow(locks: &KeyedMutex, device: &Path, target: &Path) -> Result<()
     let mut command = Command::new(program);
     command.args(flags).arg(path);
     let _guard = interruptible(locks.lock(&format!("grow {}", device.display()))).await?;
-    blocking(move || run(&mut command, 0).map(drop)).await
+    run_blocking(move || run(&mut command, 0).map(drop)).await
 }
 
-pub(crate) async fn blocking<T: Send + 'static>(work: impl FnOnce() -> Result<T> + Send + 'static) -> Result<T> {
+pub(crate) async fn run_blocking<T: Send + 'static>(work: impl FnOnce() -> Result<T> + Send + 'static) -> Result<T> {
     blocking::spawn(work).await.map_err(|error| error.to_string())?
 }
 

@@ -17,7 +17,7 @@ async fn as_root_a_sub_path_keeps_its_files_until_it_is_mounted_again() {
         let scratch = Scratch::new();
         let (dir, parts) = (scratch.dir("kubernetes.io~projected/v"), scratch.dir("parts"));
         if in_memory {
-            crate::directory::tmpfs(&dir, None).expect("the test runs as root");
+            crate::directory::ensure_tmpfs(&dir, None).expect("the test runs as root");
         }
         let update = |data| write(&dir, &files(&[("d/a", data)]), None, &points).expect("written");
         let sets = || names(&dir).iter().filter(|name| name.starts_with("..2")).count();

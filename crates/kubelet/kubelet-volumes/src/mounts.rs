@@ -29,7 +29,7 @@ pub(crate) fn remove_tree(top: &Path) -> std::io::Result<()> {
 
 pub(crate) fn unmount_below(dir: &Path) -> std::io::Result<()> {
     let flags = nix::mount::MntFlags::MNT_DETACH | nix::mount::MntFlags::UMOUNT_NOFOLLOW;
-    for (top, has_nested) in outermost(&mounts_below(dir)?) {
+    for (top, has_nested) in outermost_mounts(&mounts_below(dir)?) {
         if has_nested {
             // Mounts within a subPath are propagated copies of the host's, which would be unmounted with them unless
             // made private.
@@ -47,7 +47,7 @@ pub(crate) fn unmount_below(dir: &Path) -> std::io::Result<()> {
 }
 
 /// Returns the mounts that are not nested in another, each with whether it contains further mounts.
-fn outermost(mounts: &[PathBuf]) -> Vec<(&Path, bool)> {
+fn outermost_mounts(mounts: &[PathBuf]) -> Vec<(&Path, bool)> {
     let is_within = |inner: &Path, outer: &Path| inner != outer && inner.starts_with(outer);
     let all = || mounts.iter().map(PathBuf::as_path);
     let tops = all().filter(|&mount| !all().any(|other| is_within(mount, other)));
@@ -116,6 +116,6 @@ mod tests {
     #[test]
     fn mounts_within_a_mount_are_not_unmounted_by_themselves() {
         let mounts = ["/p/1/disk/more", "/p/1/disk", "/p/10", "/p/1"].map(PathBuf::from);
-        assert_eq!(outermost(&mounts), [(Path::new("/p/10"), false), (Path::new("/p/1"), true)]);
+        assert_eq!(outermost_mounts(&mounts), [(Path::new("/p/10"), false), (Path::new("/p/1"), true)]);
     }
 }

@@ -34,7 +34,7 @@ pub(crate) struct Payload {
     pub refresh_at: Option<Timestamp>,
 }
 
-pub fn of(volume: &Volume) -> Option<Projection> {
+pub fn projection_of(volume: &Volume) -> Option<Projection> {
     let mode = |mode: Option<i32>| mode.unwrap_or(DEFAULT_MODE);
     let single = |plugin, source: VolumeProjection, default_mode, in_memory| {
         Some(Projection { plugin, sources: vec![source], default_mode, in_memory })
@@ -66,9 +66,9 @@ pub(crate) async fn payload(
     tokens: &Tokens,
     projection: &Projection,
     downward: &DownwardValues,
-    certificates: &certificates::Setup<'_>,
+    certificates: &certificates::VolumeSetup<'_>,
 ) -> Result<Payload> {
-    let (pod, deadline) = (certificates.pod, certificates.start(&projection.sources));
+    let (pod, deadline) = (certificates.pod, certificates.start_requests(&projection.sources));
     let mut builder = FilesBuilder { files: Files::new(), default_mode: projection.default_mode, total_bytes: 0 };
     let (namespace, mut refresh_at) = (spec::namespace(pod), None);
     for (index, source) in projection.sources.iter().enumerate() {
@@ -157,8 +157,8 @@ impl FilesBuilder {
     fn add_downward_api(&mut self, pod: &Pod, source: &DownwardAPIProjection, values: &DownwardValues) -> Result<()> {
         for item in source.items.iter().flatten() {
             let text = match (&item.field_ref, &item.resource_field_ref) {
-                (Some(field), _) => downward_api::field(pod, &field.field_path, values)?,
-                (None, Some(resource)) => downward_api::resource(pod, "", resource, values)?,
+                (Some(field), _) => downward_api::field_value(pod, &field.field_path, values)?,
+                (None, Some(resource)) => downward_api::resource_value(pod, "", resource, values)?,
                 (None, None) => continue,
             };
             self.add(&item.path, text.as_bytes(), item.mode)?;
@@ -170,7 +170,7 @@ impl FilesBuilder {
 /// Restricts a credential to the pod's only user or its `fsGroup`. Without either, it keeps the volume's mode.
 fn restrict_to_pod(pod: &Pod, file: &mut File) {
     file.uid = sole_user(pod).and_then(|uid| u32::try_from(uid).ok());
-    if file.uid.is_some() || fs_group::Group::of(pod).is_some() {
+    if file.uid.is_some() || fs_group::FsGroup::of(pod).is_some() {
         file.mode = 0o600;
     }
 }

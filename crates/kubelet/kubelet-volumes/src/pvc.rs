@@ -16,7 +16,7 @@ use kubelet_common::interrupt::{self, interruptible};
 use kubelet_common::keyed_mutex::KeyedMutex;
 use kubelet_common::object_cache;
 use kubelet_config::settings::Settings;
-use local_volumes::limited::is_limited;
+use local_volumes::limited::is_size_limited;
 use local_volumes::{CLAIM_LINKS, moves};
 use nix::mount::MsFlags;
 use podsync::pod as spec;
@@ -24,13 +24,13 @@ use serde::{Deserialize, Serialize};
 
 use crate::csi::{self, CsiDeps};
 use crate::directory::{check_host_path, run_with_timeout};
-use crate::fs_group::{Group, apply_fs_group};
-use crate::layout::{self, Placement};
+use crate::fs_group::{FsGroup, apply_fs_group};
+use crate::layout::{self, PvPlacement};
 use crate::local_device::{self, Device, is_block_device};
 use crate::mounts::{is_mount, path_error, unmount_below};
 use crate::provisioned::capacity::Limits;
 use crate::provisioned::image_file::{self, MountedImage};
-use crate::provisioned::receivers::Receiver;
+use crate::provisioned::receivers::ReceiverGuard;
 use crate::provisioned::reclaim::Reclaimer;
 use crate::provisioned::records::{self, LOCKS, Records};
 use crate::provisioned::{disk_guard, usage};
@@ -73,7 +73,7 @@ fn reserve_exclusive(pods_dir: &Path, pod_dir: &Path, volume: &str, wanted: &Exc
     checkpoint::write(pod_dir, volume, wanted)
 }
 
-pub fn groups(pod_dir: &Path) -> Vec<i64> {
+pub fn supplemental_groups(pod_dir: &Path) -> Vec<i64> {
     checkpoint::read_all(pod_dir).into_iter().map(|(_, SupplementalGroup(id))| id.into()).collect()
 }
 
@@ -85,7 +85,7 @@ pub fn is_pvc(volume: &Volume) -> bool {
 async fn ensure_bind_mount(volume: &Volume, pod_dir: &Path, path: PathBuf) -> Result<VolumePath> {
     let target = volume_dir(pod_dir, LOCAL, volume);
     let options = layout::placement(pod_dir, volume).map(|placed| placed.bind_options).unwrap_or_default();
-    let read_only = is_read_only_pvc(volume) || has_ro(&options);
+    let read_only = is_read_only_pvc(volume) || has_read_only_option(&options);
     // This has no timeout, because a late mount could land in a directory that is being removed.
     let bind = move || {
         if !is_mount(&target)? {
@@ -100,7 +100,7 @@ async fn ensure_bind_mount(volume: &Volume, pod_dir: &Path, path: PathBuf) -> Re
     Ok((blocking::spawn(bind).await.map_err(|error| error.to_string())??, read_only))
 }
 
-fn has_ro(mount_options: &[String]) -> bool {
+fn has_read_only_option(mount_options: &[String]) -> bool {
     mount_options.iter().flat_map(|list| list.split(',')).any(|option| option == "ro")
 }
 
@@ -138,7 +138,7 @@ fn record_placement(pod: &Pod, volume: &Volume, pod_dir: &Path, found: &Persiste
     // A hostPath PV shows the mounts below it, and has no mount options.
     let options = if spec.host_path.is_some() { Some(vec!["rbind".to_owned()]) } else { spec.mount_options.clone() };
     let read_only = (is_read_only_pvc(volume) && spec.local.is_some()).then(|| "ro".to_owned());
-    let placed = Placement {
+    let placed = PvPlacement {
         name: layout::directory_name(pod, volume, pv_name, false),
         bind_options: options.into_iter().flatten().chain(read_only).collect(),
     };
@@ -162,7 +162,7 @@ pub(crate) async fn setup(deps: &dyn CsiDeps, pod: &Pod, volume: &Volume, pod_di
         }
     }
     let (claim, found) = interruptible(fetch_bound_pv(deps.api(), pod, volume)).await??;
-    let found = csi_translation::persistent(&found).map_err(|error| error.to_string())?.into_owned();
+    let found = csi_translation::translate_pv(&found).map_err(|error| error.to_string())?.into_owned();
     if claim.metadata.deletion_timestamp.is_some() && csi::published_path(volume, pod_dir).is_none() {
         return Err("PVC is being deleted".to_owned());
     }
@@ -170,7 +170,7 @@ pub(crate) async fn setup(deps: &dyn CsiDeps, pod: &Pod, volume: &Volume, pod_di
         return Err(format!("PVC {why}"));
     }
     let gid = found.metadata.annotations.as_ref().and_then(|all| all.get(GID_ANNOTATION)?.parse::<u32>().ok());
-    if let Some(id) = gid.filter(|id| !groups(pod_dir).contains(&i64::from(*id))) {
+    if let Some(id) = gid.filter(|id| !supplemental_groups(pod_dir).contains(&i64::from(*id))) {
         checkpoint::write(pod_dir, &volume.name, &SupplementalGroup(id))?;
     }
     let pv_spec = found.spec.clone().unwrap_or_default();
@@ -186,12 +186,12 @@ pub(crate) async fn setup(deps: &dyn CsiDeps, pod: &Pod, volume: &Volume, pod_di
     let acquire =
         || exclusive.map_or(Ok(()), |it| reserve_exclusive(&deps.settings().pods_dir(), pod_dir, &volume.name, &it));
     if let Some(csi_source) = pv_spec.csi {
-        let source = Box::pin(csi::Source::persistent(deps, pod, volume, (claim, found), csi_source)).await?;
+        let source = Box::pin(csi::CsiSource::persistent(deps, pod, volume, (claim, found), csi_source)).await?;
         if let Some((_, found)) = source.claim.as_deref().filter(|_| source.driver_spec.se_linux_mount == Some(true))
             && csi::published_path(volume, pod_dir).is_none()
         {
             let is_mounted = || csi::is_mounted_without_context(deps.settings(), &source);
-            selinux::reserve(deps.settings(), pod, &volume.name, found, is_mounted)?;
+            selinux::reserve_label(deps.settings(), pod, &volume.name, found, is_mounted)?;
         }
         acquire()?;
         return csi::setup(deps, pod, volume, &source).await;
@@ -203,12 +203,12 @@ pub(crate) async fn setup(deps: &dyn CsiDeps, pod: &Pod, volume: &Volume, pod_di
         return nfs::setup(volume, source, &pv_spec.mount_options.unwrap_or_default(), pod_dir).await;
     }
     let must_expand = csi::expand::pending_size(&claim, &found).is_some();
-    let is_limited = is_limited(&found);
+    let is_limited = is_size_limited(&found);
     let path = Box::pin(setup_host_pv(deps.settings(), deps.locks(), pod, volume, pod_dir, found)).await;
     let path = path.inspect_err(|error| {
-        if is_limited && interrupt::check().is_ok() {
+        if is_limited && interrupt::check_cancelled().is_ok() {
             let message = format!("On node {}: {error}", deps.settings().node_name);
-            deps.events().object(&reference(&claim), Type::Warning, "FailedMount", &message);
+            deps.events().record_for_object(&reference(&claim), Type::Warning, "FailedMount", &message);
         }
     })?;
     usage::VOLUME_MOUNTED.notify_one();
@@ -236,14 +236,14 @@ pub async fn expand_local(deps: &dyn CsiDeps, pod: &Pod, volume: &Volume, pod_di
     let Some(size) = csi::expand::pending_size(&pair.0, &pair.1) else { return };
     let grow = async {
         let source = path.clone();
-        if let Some(capacity) = local_volumes::capacity(&pair.1).filter(|_| is_limited(&pair.1)) {
+        if let Some(capacity) = local_volumes::capacity(&pair.1).filter(|_| is_size_limited(&pair.1)) {
             let limits = Limits::of(deps.settings());
-            return local_device::blocking(move || image_file::grow(&limits, &source, capacity)).await;
+            return local_device::run_blocking(move || image_file::grow(&limits, &source, capacity)).await;
         }
         if is_raw || !run_with_timeout(deps.locks(), &path, move || Ok(is_block_device(&source))).await? {
             return Ok(());
         }
-        local_device::grow(deps.locks(), &path, &target).await
+        local_device::grow_filesystem(deps.locks(), &path, &target).await
     };
     csi::expand::run(deps.api(), deps.events(), pod, &pair.0, size, Box::pin(grow)).await;
 }
@@ -257,22 +257,22 @@ async fn setup_host_pv(
     pod_dir: &Path,
     found: PersistentVolume,
 ) -> Result<VolumePath> {
-    let (pv_spec, group) = (found.spec.clone().unwrap_or_default(), Group::of(pod));
+    let (pv_spec, group) = (found.spec.clone().unwrap_or_default(), FsGroup::of(pod));
     let named =
         pv_spec.local.as_ref().map(|local| &local.path).or(pv_spec.host_path.as_ref().map(|source| &source.path));
     let path = PathBuf::from(named.ok_or("volume type is not supported on this node")?);
     let pv_name = found.metadata.name.clone().unwrap_or_default();
-    let is_limited = is_limited(&found) && local_volumes::directory(&found).is_some();
+    let is_limited = is_size_limited(&found) && local_volumes::directory(&found).is_some();
     if local_volumes::directory(&found).is_some() {
         // An interrupted `volumes move` may have left a copy running.
-        drop(interruptible(Receiver::replace(&pv_name)).await?);
+        drop(interruptible(ReceiverGuard::preempt(&pv_name)).await?);
         let (was_linked, fs_group) =
             (layout::linked_host_path(pod_dir, volume).is_some(), group.map(|group| group.id.into()));
-        records::prepare(settings, &found, was_linked, fs_group).await?;
+        records::prepare_volume(settings, &found, was_linked, fs_group).await?;
         let target = volume_dir(pod_dir, LOCAL, volume);
         std::fs::create_dir_all(&target).map_err(path_error(&target))?;
     } else {
-        run_with_timeout(locks, &path, move || prepare(&found)).await?;
+        run_with_timeout(locks, &path, move || prepare_host_path(&found)).await?;
     }
     if pv_spec.volume_mode.as_deref() == Some("Block") {
         layout::link_device(pod_dir, LOCAL, &pv_name, &path)?;
@@ -285,20 +285,20 @@ async fn setup_host_pv(
         if on_device {
             let (fs_type, options) =
                 (local.fs_type.filter(|name| !name.is_empty()), pv_spec.mount_options.unwrap_or_default());
-            let may_format = is_writable && !has_ro(&options);
+            let may_format = is_writable && !has_read_only_option(&options);
             Device { path: path.clone(), fs_type, options, may_format }.mount(locks, target.clone()).await?;
         }
         if is_limited {
             let (root, image, target) = (settings.root_dir.clone(), path.clone(), target.clone());
             let options = layout::placement(pod_dir, volume).map(|placed| placed.bind_options).unwrap_or_default();
-            local_device::blocking(move || mount_image(&root, &image, &target, &options)).await?;
+            local_device::run_blocking(move || mount_image(&root, &image, &target, &options)).await?;
         }
         let files = if on_device || is_limited { &target } else { &path };
         // Files that another pod uses keep their group.
         let group = group.filter(|_| is_writable && !layout::paths_in_use(&settings.pods_dir()).contains(&path));
         apply_fs_group(files, group).await?;
     }
-    layout::link(&pod_dir.join(CLAIM_LINKS[0]).join(&volume.name), &path)?;
+    layout::replace_symlink(&pod_dir.join(CLAIM_LINKS[0]).join(&volume.name), &path)?;
     ensure_bind_mount(volume, pod_dir, path).await
 }
 
@@ -307,7 +307,7 @@ fn mount_image(root: &Path, image: &Path, target: &Path, options: &[String]) -> 
     if is_mount(target)? {
         return Ok(());
     }
-    bind_mount(&MountedImage::new(root, image)?.data(), target, options).map_err(path_error(image))
+    bind_mount(&MountedImage::new(root, image)?.data_dir(), target, options).map_err(path_error(image))
 }
 
 fn check_mode(pod: &Pod, name: &str, mode: &str) -> Result<()> {
@@ -327,7 +327,7 @@ async fn fetch_bound_pv(
     let client = api.cloned().ok_or("PVCs are not supported in standalone mode (no --kubeconfig)")?;
     let name = claim_of(pod, volume).unwrap_or_default();
     let claims: Api<PersistentVolumeClaim> = Api::namespaced(client.clone(), spec::namespace(pod));
-    let claim = if object_cache::is_name(&name) {
+    let claim = if object_cache::is_valid_name(&name) {
         claims.get_opt(&name).await.map_err(|error| error.to_string())?
     } else {
         None
@@ -342,17 +342,17 @@ async fn fetch_bound_pv(
     }
     let volumes: Api<PersistentVolume> = Api::all(client);
     let found = volumes.get(volume_name(&claim)).await.map_err(|error| error.to_string())?;
-    check_owner(&found, &claim)?;
+    check_claim_ref(&found, &claim)?;
     Ok((claim, found))
 }
 
 /// Checks the PV's `claimRef`. The PVC alone proves nothing, because its author can name any PV and mark it as bound.
-fn check_owner(volume: &PersistentVolume, claim: &PersistentVolumeClaim) -> Result<()> {
+fn check_claim_ref(volume: &PersistentVolume, claim: &PersistentVolumeClaim) -> Result<()> {
     if is_promised(volume, claim) { Ok(()) } else { Err(format!("PV {} is not bound to this PVC", volume_name(claim))) }
 }
 
 /// Checks the path of a `local` or `hostPath` PV that was not provisioned, and creates it if its type allows that.
-fn prepare(volume: &PersistentVolume) -> Result<()> {
+fn prepare_host_path(volume: &PersistentVolume) -> Result<()> {
     let pv_spec = volume.spec.clone().unwrap_or_default();
     if let Some(local) = &pv_spec.local {
         let found = std::fs::metadata(&local.path).map_err(|_| format!("path {:?} does not exist", local.path))?;
@@ -391,7 +391,7 @@ mod tests {
         let volume: PersistentVolume = from_value(json!({"spec": {"claimRef": of("a", "1")}})).expect("a volume");
         for (meta, expected) in [(of("a", "1"), true), (of("a", "2"), false), (of("b", "3"), false)] {
             let claim: PersistentVolumeClaim = from_value(json!({"metadata": meta})).expect("a claim");
-            assert_eq!(check_owner(&volume, &claim).is_ok(), expected, "{meta}");
+            assert_eq!(check_claim_ref(&volume, &claim).is_ok(), expected, "{meta}");
         }
     }
 
@@ -399,7 +399,7 @@ mod tests {
     fn a_directory_is_not_a_block_volume() {
         let check = |mode: &str| {
             let volume = from_value(json!({"spec": {"local": {"path": "/"}, "volumeMode": mode}})).expect("a volume");
-            prepare(&volume)
+            prepare_host_path(&volume)
         };
         assert_eq!(check("Filesystem"), Ok(()));
         assert_eq!(check("Block"), Err("local volume / has volumeMode Block, but is not a device".into()));

@@ -41,7 +41,7 @@ fn mount(volume: &Path, sub: &str, target: PathBuf) -> io::Result<PathBuf> {
         _ => error,
     })?;
     let source = PathBuf::from(format!("/proc/self/fd/{}", opened.as_raw_fd()));
-    prepare(&target, std::fs::metadata(&source)?.is_dir())?;
+    create_mount_point(&target, std::fs::metadata(&source)?.is_dir())?;
     // Not recursive, as upstream. If the kubelet's directory is a bind mount, copies of nested mounts would never be
     // removed.
     nix::mount::mount(Some(&source), &target, None::<&str>, MsFlags::MS_BIND, None::<&str>)?;
@@ -50,7 +50,7 @@ fn mount(volume: &Path, sub: &str, target: PathBuf) -> io::Result<PathBuf> {
 
 /// Creates the mount point. A mount from an earlier container instance is removed, since the file may have been
 /// replaced.
-fn prepare(target: &Path, is_dir: bool) -> io::Result<()> {
+fn create_mount_point(target: &Path, is_dir: bool) -> io::Result<()> {
     unmount_below(target)?;
     if let Some(parent) = target.parent() {
         std::fs::create_dir_all(parent)?;
@@ -207,7 +207,7 @@ mod tests {
         let temp = tempfile::tempdir().expect("a temporary directory");
         let target = temp.path().join("0");
         for is_dir in [true, false, false, true] {
-            prepare(&target, is_dir).expect("prepared");
+            create_mount_point(&target, is_dir).expect("prepared");
             assert_eq!(target.is_dir(), is_dir);
         }
     }

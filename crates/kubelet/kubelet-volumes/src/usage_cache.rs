@@ -31,11 +31,11 @@ pub struct UsageCache(Mutex<HashMap<String, Measurement>>);
 
 impl UsageCache {
     pub async fn get(&self, key: String, measure: impl Future<Output = Option<Disk>> + Send + 'static) -> Option<Disk> {
-        let Measurement { started_at, outcome, previous } = self.current(key, measure);
+        let Measurement { started_at, outcome, previous } = self.start_if_stale(key, measure);
         tokio::time::timeout_at(started_at + MAX_WAIT, outcome).await.unwrap_or(previous)
     }
 
-    fn current(&self, key: String, measure: impl Future<Output = Option<Disk>> + Send + 'static) -> Measurement {
+    fn start_if_stale(&self, key: String, measure: impl Future<Output = Option<Disk>> + Send + 'static) -> Measurement {
         let mut all = self.0.lock();
         let previous = match all.get(&key).map(|last| (last, last.outcome.clone().now_or_never())) {
             Some((last, Some(found))) if last.started_at.elapsed() >= MEASURE_INTERVAL => found,
@@ -48,9 +48,9 @@ impl UsageCache {
 }
 
 /// Measures a directory. Only a few are measured at a time, however many volumes there are.
-pub async fn directory(path: PathBuf) -> Option<Disk> {
-    static SLOTS: Semaphore = Semaphore::const_new(4);
-    let _guard = SLOTS.acquire().await;
+pub async fn directory_usage(path: PathBuf) -> Option<Disk> {
+    static MEASUREMENT_SLOTS: Semaphore = Semaphore::const_new(4);
+    let _guard = MEASUREMENT_SLOTS.acquire().await;
     on_detached_thread(move || Disk::measure_directory(&path)).await
 }
 

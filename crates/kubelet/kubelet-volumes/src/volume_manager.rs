@@ -80,15 +80,15 @@ pub async fn setup(
         // Each driver or file server can take minutes to fail, so after one failure the others are skipped. Projected
         // volumes are not, because a running pod needs its tokens renewed.
         // Of a pod's failing PVCs, only the first therefore gets an event.
-        let is_slow = projection::of(volume).is_none();
+        let is_slow = projection::projection_of(volume).is_none();
         if is_slow && has_slow_failure {
             continue;
         }
         let began = std::time::Instant::now();
         let result = setup_volume(deps, pod, volume, &dir, downward).await;
-        interrupt::check()?;
+        interrupt::check_cancelled()?;
         if earlier.is_none_or(|known| known.path(&volume.name).is_none()) {
-            metrics::volume_mount(plugin_name(volume, &dir), result.is_ok(), began.elapsed());
+            metrics::record_volume_mount(plugin_name(volume, &dir), result.is_ok(), began.elapsed());
         }
         let result = result.map_err(|error| SetupError { message: failure_message(volume, &error.message), ..error });
         let (place, refresh_at) = match (result, previous_projection(volume, &dir)) {
@@ -122,7 +122,7 @@ fn plugin_name(volume: &Volume, pod_dir: &Path) -> &'static str {
         Volume { downward_api: Some(_), .. } => "kubernetes.io/downward-api",
         Volume { projected: Some(_), .. } => "kubernetes.io/projected",
         Volume { image: Some(_), .. } => "kubernetes.io/image",
-        _ if is_inline_csi(volume) || csi::is_known(volume, pod_dir) => "kubernetes.io/csi",
+        _ if is_inline_csi(volume) || csi::has_begun_setup(volume, pod_dir) => "kubernetes.io/csi",
         _ if volume.nfs.is_some() || nfs::mounted_path(volume, pod_dir).is_some() => "kubernetes.io/nfs",
         _ if layout::linked_host_path(pod_dir, volume).is_some() => "kubernetes.io/local-volume",
         _ => "N/A",
@@ -130,7 +130,7 @@ fn plugin_name(volume: &Volume, pod_dir: &Path) -> &'static str {
 }
 
 /// Returns the name and the plugin of each volume that the pod's containers use.
-pub fn plugins<'a>(pod: &'a Pod, pod_dir: &Path) -> Vec<(&'a str, &'static str)> {
+pub fn volume_plugins<'a>(pod: &'a Pod, pod_dir: &Path) -> Vec<(&'a str, &'static str)> {
     let used = used_volumes(pod);
     list(pod).iter().filter(|it| used.contains(&it.name)).map(|it| (&*it.name, plugin_name(it, pod_dir))).collect()
 }
@@ -159,8 +159,8 @@ pub fn failure_message(volume: &Volume, why: &str) -> String {
 /// Sets up or refreshes a PVC, an inline CSI volume or a migrated in-tree volume.
 pub async fn setup_storage(deps: &dyn CsiDeps, pod: &Pod, volume: &Volume, dir: &Path) -> Result<VolumePath> {
     let source = match &volume.csi {
-        Some(inline) => Some(csi::Source::inline(deps, pod, volume, inline).await?),
-        None => Box::pin(csi::Source::migrated(deps, pod, volume)).await?,
+        Some(inline) => Some(csi::CsiSource::inline(deps, pod, volume, inline).await?),
+        None => Box::pin(csi::CsiSource::from_in_tree(deps, pod, volume)).await?,
     };
     match source {
         Some(source) => csi::setup(deps, pod, volume, &source).await,
@@ -171,7 +171,7 @@ pub async fn setup_storage(deps: &dyn CsiDeps, pod: &Pod, volume: &Volume, dir: 
 /// Returns the path of a projected volume that was written before. Other volumes that fail may have lost their mount,
 /// and a container would then see an empty directory.
 fn previous_projection(volume: &Volume, pod_dir: &Path) -> Option<VolumePath> {
-    let path = volume_dir(pod_dir, projection::of(volume)?.plugin, volume);
+    let path = volume_dir(pod_dir, projection::projection_of(volume)?.plugin, volume);
     atomic_writer::is_published(&path).then_some((path, true))
 }
 
@@ -190,7 +190,7 @@ async fn setup_volume(
             Some(huge) if huge.starts_with("HugePages") => Some(podsync::resources::page_size(pod, huge)?),
             _ => memory_volume_bytes(pod, source.size_limit.as_ref(), &deps.machine().allocatable),
         };
-        let is_on = deps.settings().is_on(Gate::EmptyDirVolumeMode);
+        let is_on = deps.settings().is_gate_enabled(Gate::EmptyDirVolumeMode);
         let mode = if is_on { podsync::gated_fields::empty_dir_mode(source)? } else { None };
         let options = directory::EmptyDirOptions { fs_group, memory_bytes, mode };
         directory::empty_dir(source, &path, &meta, &options)?;
@@ -208,22 +208,22 @@ async fn setup_volume(
     if let Some(source) = &volume.image {
         return Ok(((image::setup(deps, pod, volume, source, dir).await?, true), None));
     }
-    let Some(projection) = projection::of(volume) else {
+    let Some(projection) = projection::projection_of(volume) else {
         return Err("volume type is not supported on this node".to_owned().into());
     };
     let path = volume_dir(dir, projection.plugin, volume);
-    let setup = certificates::Setup {
+    let setup = certificates::VolumeSetup {
         certificates: &deps.tokens().certificates,
         settings: deps.settings(),
         events: deps.events(),
         pod,
         volume: &volume.name,
-        published: &atomic_writer::current_set(&path),
+        published: &atomic_writer::current_data_dir(&path),
     };
     let payload = projection::payload(deps.objects(), deps.tokens(), &projection, downward, &setup);
     let payload = interruptible(payload).await??;
     if projection.in_memory {
-        directory::tmpfs(&path, memory_volume_bytes(pod, None, &deps.machine().allocatable))?;
+        directory::ensure_tmpfs(&path, memory_volume_bytes(pod, None, &deps.machine().allocatable))?;
     }
     atomic_writer::write(&path, &payload.files, fs_group, &nested_mount_points(pod, &volume.name, false))
         .map_err(|e| format!("failed to write {}: {e}", path.display()))?;
@@ -254,11 +254,11 @@ fn nested_mount_points(pod: &Pod, volume: &str, in_sub_path: bool) -> Vec<String
 }
 
 /// The API objects whose change makes this pod's volumes stale.
-pub fn references(pod: &Pod) -> Vec<Reference> {
+pub fn referenced_objects(pod: &Pod) -> Vec<Reference> {
     let namespace = spec::namespace(pod);
     let mut all = Vec::new();
     for volume in list(pod) {
-        let Some(projection) = projection::of(volume) else { continue };
+        let Some(projection) = projection::projection_of(volume) else { continue };
         for source in &projection.sources {
             let config_map = source.config_map.as_ref().map(|s| (Kind::ConfigMap, Key::new(namespace, &s.name)));
             let secret = source.secret.as_ref().map(|s| (Kind::Secret, Key::new(namespace, &s.name)));
@@ -275,7 +275,9 @@ pub fn needs_refresh(old: &Pod, new: &Pod) -> bool {
     let changed = was.labels != is.labels || was.annotations != is.annotations;
     let has_downward_api = |of: projection::Projection| of.sources.iter().any(|source| source.downward_api.is_some());
     changed
-        && list(new).iter().any(|volume| pvc::is_pvc(volume) || projection::of(volume).is_some_and(has_downward_api))
+        && list(new)
+            .iter()
+            .any(|volume| pvc::is_pvc(volume) || projection::projection_of(volume).is_some_and(has_downward_api))
 }
 
 /// Releases a pod's devices and CSI volumes, then removes its directory and its image volumes in the runtime.

@@ -6,21 +6,27 @@
 
 use std::ops::Range;
 
-pub const START_BYTES: usize = 1 << 20;
+pub const EXAMINED_BYTES: usize = 1 << 20;
 
 /// Checks a device's first bytes for one wiped file system. Returns `None` if a superblock value is out of range.
-type Check = fn(&[u8]) -> Option<bool>;
+type SuperblockCheck = fn(&[u8]) -> Option<bool>;
 
-const FILE_SYSTEMS: [(&str, Check); 6] =
-    [("ext", ext), ("xfs", xfs), ("btrfs", btrfs), ("f2fs", f2fs), ("vfat", fat), ("exfat", exfat)];
+const FILE_SYSTEMS: [(&str, SuperblockCheck); 6] = [
+    ("ext", is_wiped_ext),
+    ("xfs", is_wiped_xfs),
+    ("btrfs", is_wiped_btrfs),
+    ("f2fs", is_wiped_f2fs),
+    ("vfat", is_wiped_fat),
+    ("exfat", is_wiped_exfat),
+];
 
 /// Returns the type of the wiped file system on a device that begins with `start`.
-pub fn file_system(start: &[u8]) -> Option<&'static str> {
+pub fn detect_file_system(start: &[u8]) -> Option<&'static str> {
     FILE_SYSTEMS.into_iter().find(|(_, check)| check(start) == Some(true)).map(|(name, _)| name)
 }
 
 /// Checks `struct ext4_super_block` and the first group descriptor of ext2, ext3 and ext4.
-fn ext(start: &[u8]) -> Option<bool> {
+fn is_wiped_ext(start: &[u8]) -> Option<bool> {
     const INCOMPAT_64BIT: u64 = 0x80;
     let superblock = start.get(1024..2048)?;
     let field = |offset| little_endian(superblock, offset, 4);
@@ -41,7 +47,7 @@ fn ext(start: &[u8]) -> Option<bool> {
 }
 
 /// Checks `struct xfs_dsb`, and the headers of the first allocation group in the next two sectors.
-fn xfs(start: &[u8]) -> Option<bool> {
+fn is_wiped_xfs(start: &[u8]) -> Option<bool> {
     let (blocks, groups) = (big_endian(start, 8, 8)?, big_endian(start, 88, 4)?);
     let blocks_per_group = big_endian(start, 84, 4).filter(|count| *count > 0)?;
     let sector = sector_size(big_endian(start, 102, 2)?)?;
@@ -56,13 +62,13 @@ fn xfs(start: &[u8]) -> Option<bool> {
 }
 
 /// Checks `struct btrfs_super_block`, which records its own offset. Btrfs keeps nothing else in the first MiB.
-fn btrfs(start: &[u8]) -> Option<bool> {
+fn is_wiped_btrfs(start: &[u8]) -> Option<bool> {
     const SUPERBLOCK_RANGE: Range<usize> = 0x10000..0x11000;
     let superblock = start.get(SUPERBLOCK_RANGE)?;
     let (sector, node) = (little_endian(superblock, 0x90, 4)?, little_endian(superblock, 0x94, 4)?);
     Some(
         is_zero(start, 0..SUPERBLOCK_RANGE.start)
-            && is_zero(start, SUPERBLOCK_RANGE.end..START_BYTES)
+            && is_zero(start, SUPERBLOCK_RANGE.end..EXAMINED_BYTES)
             && is_zero(superblock, 0x40..0x48)
             && little_endian(superblock, 0x30, 8)? == SUPERBLOCK_RANGE.start as u64
             && sector.is_power_of_two()
@@ -71,14 +77,14 @@ fn btrfs(start: &[u8]) -> Option<bool> {
 }
 
 /// Checks `struct f2fs_super_block`, and its copy in the next block.
-fn f2fs(start: &[u8]) -> Option<bool> {
+fn is_wiped_f2fs(start: &[u8]) -> Option<bool> {
     const MAGIC: u64 = 0xf2f5_2010;
     let (superblock, copy) = (start.get(1024..4096)?, start.get(5120..8192)?);
     Some(is_zero(start, 0..1028) && little_endian(copy, 0, 4)? == MAGIC && superblock[4..] == copy[4..])
 }
 
 /// Checks the boot sector of FAT12, FAT16 or FAT32, and the first table, which repeats its media type.
-fn fat(start: &[u8]) -> Option<bool> {
+fn is_wiped_fat(start: &[u8]) -> Option<bool> {
     const EXTENDED_BOOT_SIGNATURE: u8 = 0x29;
     let boot = start.get(..512)?;
     let sector = sector_size(little_endian(boot, 11, 2)?)?;
@@ -98,7 +104,7 @@ fn fat(start: &[u8]) -> Option<bool> {
 }
 
 /// Checks the boot sector of exFAT, and its copy in sector 12. Bytes 106 to 112 include fields that change with use.
-fn exfat(start: &[u8]) -> Option<bool> {
+fn is_wiped_exfat(start: &[u8]) -> Option<bool> {
     let boot = start.get(..512)?;
     let sector = sector_size(1_u64.checked_shl(boot[108].into())?)?;
     let copy = start.get(12 * sector..13 * sector)?;
@@ -132,9 +138,9 @@ mod tests {
 
     #[test]
     fn short_devices_and_extreme_values_match_nothing() {
-        for length in [0, 1, 511, 512, 2048, 8192, 0x11000, START_BYTES] {
+        for length in [0, 1, 511, 512, 2048, 8192, 0x11000, EXAMINED_BYTES] {
             for byte in [0, 1, 2, 9, 0x80, 0xff] {
-                assert_eq!(file_system(&vec![byte; length]), None, "{length} bytes of {byte}");
+                assert_eq!(detect_file_system(&vec![byte; length]), None, "{length} bytes of {byte}");
             }
         }
     }

@@ -63,7 +63,7 @@ fn start_tracing(settings: &Settings) -> anyhow::Result<Option<traces::Provider>
 /// Fails if the node's directories, sockets or credentials cannot be set up.
 pub async fn build(settings: Settings, token: &CancellationToken) -> anyhow::Result<App> {
     for dir in ["pods", "plugins", "plugins_registry", "image_manager"].map(|name| settings.root_dir.join(name)) {
-        directory::create_private(&dir).with_context(|| format!("failed to create directory {}", dir.display()))?;
+        directory::create_private_dir(&dir).with_context(|| format!("failed to create directory {}", dir.display()))?;
     }
     if let Err(error) = propagation::ensure_shared_mount(&settings.root_dir) {
         tracing::warn!(%error, "failed to make --root-dir a shared mount; mountPropagation will not work");
@@ -71,8 +71,8 @@ pub async fn build(settings: Settings, token: &CancellationToken) -> anyhow::Res
     if settings.config.protect_kernel_defaults {
         kernel::check()?;
     }
-    let machine = capacity::machine(&settings)?;
-    let plugins = topology_manager::discover(&settings)?;
+    let machine = capacity::discover_machine(&settings)?;
+    let plugins = topology_manager::discover_topology(&settings)?;
     let tracing = start_tracing(&settings)?;
     let health = Health::new();
     health.metrics().register(|registry| plugins.metrics.register(registry));
@@ -123,7 +123,7 @@ pub async fn build(settings: Settings, token: &CancellationToken) -> anyhow::Res
     health.metrics().register(|registry| ctx.tokens.certificates.register(registry));
     let plugins = (Watcher::new(ctx.clone())?, device_plugin::bind(&ctx.settings, &ctx.plugins)?);
     let pod_resources = pod_resources::bind(&ctx.settings)?;
-    let pods_api = ctx.settings.is_on(Gate::PodsAPI).then(|| pods_api::bind(&ctx.settings)).transpose()?;
+    let pods_api = ctx.settings.is_gate_enabled(Gate::PodsAPI).then(|| pods_api::bind(&ctx.settings)).transpose()?;
     let pods = Arc::default();
     Ok(App { plugins, pod_resources, pods_api, tracing, ctx, pods, health, api_listener, health_listener, tls })
 }
@@ -171,7 +171,7 @@ impl App {
         if let Some(dir) = self.ctx.settings.config.static_pod_path.clone() {
             tasks.spawn(static_pods::start(self.ctx.clone(), self.pods.clone(), dir));
         }
-        let informer = start_api(&self.ctx, &self.pods, &tasks);
+        let informer = start_api_tasks(&self.ctx, &self.pods, &tasks);
         tasks.spawn(pod_resources::run(self.ctx.clone(), self.pods.clone(), self.pod_resources));
         if let Some(listener) = self.pods_api {
             tasks.spawn(pods_api::run(self.pods.clone(), listener));
@@ -179,13 +179,13 @@ impl App {
         tasks.spawn(admission::preempt_for_static_pods(self.ctx.clone(), self.pods.clone()));
         tasks.spawn(memory_qos::reconcile(self.ctx.clone(), self.pods.clone()));
         tasks.spawn(pleg::run(self.ctx.clone(), self.pods.clone(), self.health.clone()));
-        tasks.spawn(follow_objects(self.ctx.clone(), self.pods.clone()));
+        tasks.spawn(refresh_on_object_changes(self.ctx.clone(), self.pods.clone()));
         tasks.spawn(eviction::run(self.ctx.clone(), self.pods.clone()));
         if !self.ctx.settings.shutdown.is_empty() {
             tasks.spawn(shutdown::run(self.ctx.clone(), self.pods.clone()));
         }
         tasks.spawn(image_gc::run(self.ctx.clone(), self.pods.clone()));
-        self.ctx.events.node(&self.ctx.settings.node_name, Type::Normal, "Starting", "Starting kubelet.");
+        self.ctx.events.record_for_node(&self.ctx.settings.node_name, Type::Normal, "Starting", "Starting kubelet.");
         daemon::notify::ready();
         tracing::info!(node = self.ctx.settings.node_name, "kubelet started");
         let pods = self.pods.clone();
@@ -275,7 +275,7 @@ fn node_changed(ctx: &Context, pods: &Pods, change: &client::Change<Node>) {
 }
 
 /// Starts the tasks that need an API server, and returns the pod informer.
-fn start_api(ctx: &Arc<Context>, pods: &Arc<Pods>, tasks: &BackgroundTasks) -> Option<Informer<Pod>> {
+fn start_api_tasks(ctx: &Arc<Context>, pods: &Arc<Pods>, tasks: &BackgroundTasks) -> Option<Informer<Pod>> {
     let (client, token) = (ctx.api.clone()?, &tasks.token);
     let name = ctx.settings.node_name.clone();
     tasks.spawn(register::Registrar::new(ctx.clone(), client.clone()).run());
@@ -297,7 +297,7 @@ fn start_api(ctx: &Arc<Context>, pods: &Arc<Pods>, tasks: &BackgroundTasks) -> O
     Some(informer.on_change(move |change| pods.apply(&deps, change)).start(token.clone()))
 }
 
-async fn follow_objects(ctx: Arc<Context>, pods: Arc<Pods>) {
+async fn refresh_on_object_changes(ctx: Arc<Context>, pods: Arc<Pods>) {
     let (mut changes, mut certificates) = (ctx.objects.changes(), ctx.tokens.certificates.changes());
     loop {
         let marked = tokio::select! {

@@ -9,19 +9,19 @@ use netfilter::{Error, Iptables};
 
 const FIREWALL: &str = "KUBE-KUBELET-FIREWALL";
 /// Add-ons look for this empty chain to choose between the legacy and nf_tables backends.
-const HINT: &str = "KUBE-IPTABLES-HINT";
+const HINT_CHAIN: &str = "KUBE-IPTABLES-HINT";
 const DROP_LOCALNET: &str = "-d 127.0.0.0/8 ! -s 127.0.0.0/8 -m conntrack ! --ctstate RELATED,ESTABLISHED,DNAT -j DROP";
 /// A reload of the host's firewall flushes the rules without any notification.
 const CHECK_INTERVAL: Duration = Duration::from_secs(60);
 
 /// Creates the chains, unless `INPUT` already jumps to the firewall chain.
-pub async fn ensure() -> Result<(), Error> {
+pub async fn ensure_chains() -> Result<(), Error> {
     if Iptables::V4.list("filter", "INPUT").await?.contains(FIREWALL) {
         return Ok(());
     }
     let rules = format!(
         "*filter\n:{FIREWALL} - [0:0]\n-A {FIREWALL} {DROP_LOCALNET}\n-I INPUT -j {FIREWALL}\nCOMMIT\n\
-         *mangle\n:{HINT} - [0:0]\nCOMMIT\n"
+         *mangle\n:{HINT_CHAIN} - [0:0]\nCOMMIT\n"
     );
     Iptables::V4.restore(&rules).await
 }
@@ -30,7 +30,7 @@ pub async fn ensure() -> Result<(), Error> {
 pub(crate) async fn run() {
     let mut is_failing = false;
     loop {
-        let result = ensure().await;
+        let result = ensure_chains().await;
         if let (Err(error), false) = (&result, is_failing) {
             tracing::warn!(%error, "failed to block outside traffic to 127.0.0.0/8; retrying every minute");
         }

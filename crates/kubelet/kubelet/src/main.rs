@@ -20,9 +20,11 @@ fn main() -> ExitCode {
     umask(Mode::S_IWGRP | Mode::S_IWOTH);
     let flags: Flags = daemon::empty_flags::parse_overrides();
     let settings = Settings::load(&flags);
-    daemon::telemetry::init(&settings.as_ref().map_or_else(|_| flags.log.clone(), |settings| settings.log(&flags.log)));
+    daemon::telemetry::init(
+        &settings.as_ref().map_or_else(|_| flags.log.clone(), |settings| settings.merged_log_args(&flags.log)),
+    );
     daemon::core_dump::omit_memory();
-    daemon::emulation::report(flags.emulated_version());
+    daemon::emulation::set_reported_version(flags.emulated_version());
     match settings.and_then(run) {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {

@@ -26,7 +26,7 @@ pub struct StartJob {
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Kill {
+pub struct ContainerKill {
     pub id: String,
     pub name: String,
     pub message: String,
@@ -45,7 +45,7 @@ pub enum KillSteps {
 
 #[derive(Debug, Default, PartialEq)]
 pub struct Plan {
-    pub kills: Vec<Kill>,
+    pub kills: Vec<ContainerKill>,
     /// The IDs of the killed containers that will be restarted, for [`crate::SyncState::restarting`].
     pub restarting: Vec<String>,
     /// Whether all containers are being stopped, within one grace period.
@@ -72,7 +72,7 @@ pub struct Plan {
 }
 
 impl Plan {
-    pub(crate) fn wake(&mut self, at: Timestamp) {
+    pub(crate) fn wake_no_later_than(&mut self, at: Timestamp) {
         self.wake_at = Some(self.wake_at.map_or(at, |earlier| earlier.min(at)));
     }
 }

@@ -181,7 +181,7 @@ fn check_placement(pod: &Pod, pod_info: &PodInfo, node: &NodeInfo) -> Result<(),
     if !spec::is_static(pod) && node.taints.iter().filter(is_no_execute).any(|t| !tolerated(t)) {
         return Err(predicate_failed("TaintToleration", "node(s) had taints that the pod didn't tolerate"));
     }
-    if !pod_info.admits_node(&node.name, &node.labels) {
+    if !pod_info.matches_node_affinity(&node.name, &node.labels) {
         return Err(predicate_failed("NodeAffinity", "node(s) didn't match Pod's node affinity/selector"));
     }
     Ok(())

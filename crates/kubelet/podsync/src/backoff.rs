@@ -28,7 +28,7 @@ impl Default for Backoff {
     }
 }
 
-fn add(instant: Timestamp, duration: Duration) -> Timestamp {
+fn add_duration(instant: Timestamp, duration: Duration) -> Timestamp {
     instant + SignedDuration::try_from(duration).unwrap_or(SignedDuration::MAX)
 }
 
@@ -41,19 +41,19 @@ impl Backoff {
     /// Returns the key's entry, unless its last failure was more than [`RESET_AFTER`] before `failed_at`.
     fn entry(&self, key: &str, failed_at: Timestamp) -> Option<&Entry> {
         let entry = self.entries.get(key)?;
-        (failed_at <= add(entry.updated, RESET_AFTER)).then_some(entry)
+        (failed_at <= add_duration(entry.updated, RESET_AFTER)).then_some(entry)
     }
 
     /// Returns the time of the next retry, or `None` if it need not wait. `failed_at` is the time of the failure.
     pub fn retry_at(&self, key: &str, failed_at: Timestamp, now: Timestamp) -> Option<Timestamp> {
-        let due = add(failed_at, self.entry(key, failed_at)?.delay);
+        let due = add_duration(failed_at, self.entry(key, failed_at)?.delay);
         (now < due).then_some(due)
     }
 
     /// Like [`Backoff::retry_at`], but counts from when the delay was last raised. For failures that have no timestamp.
     pub fn retry_at_since_update(&self, key: &str, now: Timestamp) -> Option<Timestamp> {
         let entry = self.entry(key, now)?;
-        let due = add(entry.updated, entry.delay);
+        let due = add_duration(entry.updated, entry.delay);
         (now < due).then_some(due)
     }
 
@@ -69,7 +69,7 @@ impl Backoff {
 
     /// Removes expired entries, for callers that never reset their keys.
     pub fn remove_expired(&mut self, now: Timestamp) {
-        self.entries.retain(|_, entry| now <= add(entry.updated, RESET_AFTER));
+        self.entries.retain(|_, entry| now <= add_duration(entry.updated, RESET_AFTER));
     }
 
     pub fn reset(&mut self, key: &str) {

@@ -36,11 +36,11 @@ pub(crate) fn standard_conditions(
     now: Timestamp,
 ) -> Vec<PodCondition> {
     let containers = containers_ready(pod, phase, init, main);
-    let ready = ready(pod, phase, &containers);
+    let ready = ready_condition(pod, phase, &containers);
     let sandbox = if sandbox_ready { ConditionState::met() } else { ConditionState::unmet("", String::new()) };
     let mut conditions = vec![
         condition(pod, "PodReadyToStartContainers", sandbox, now),
-        condition(pod, "Initialized", initialized(pod, phase, init), now),
+        condition(pod, "Initialized", initialized_condition(pod, phase, init), now),
         condition(pod, "Ready", ready, now),
         condition(pod, "ContainersReady", containers, now),
     ];
@@ -118,7 +118,7 @@ pub(crate) fn was_initialized(pod: &Pod) -> bool {
     pod::init_containers(pod).is_empty() || old.any(|c| c.type_ == "Initialized" && c.status == "True")
 }
 
-fn initialized(pod: &Pod, phase: Phase, init: &[ContainerStatus]) -> ConditionState {
+fn initialized_condition(pod: &Pod, phase: Phase, init: &[ContainerStatus]) -> ConditionState {
     let incomplete: Vec<&str> = pod::init_containers(pod)
         .iter()
         .filter(|spec| {
@@ -163,7 +163,7 @@ fn containers_ready(pod: &Pod, phase: Phase, init: &[ContainerStatus], main: &[C
     if parts.is_empty() { ConditionState::met() } else { ConditionState::unmet("ContainersNotReady", parts.join(", ")) }
 }
 
-fn ready(pod: &Pod, phase: Phase, containers: &ConditionState) -> ConditionState {
+fn ready_condition(pod: &Pod, phase: Phase, containers: &ConditionState) -> ConditionState {
     if !containers.status || phase.is_terminal() {
         return ConditionState { status: false, reason: containers.reason, message: containers.message.clone() };
     }

@@ -9,7 +9,7 @@ use k8s_openapi::api::core::v1::{Container, Pod};
 use crate::qos::{self, Qos};
 use crate::{pod, quantity};
 
-pub type Set = BTreeSet<u32>;
+pub type CpuSet = BTreeSet<u32>;
 
 /// An upper bound on CPU numbers, above what any kernel supports.
 const MAX_CPUS: u32 = 1 << 16;
@@ -18,8 +18,8 @@ const MAX_CPUS: u32 = 1 << 16;
 pub type Topology = BTreeMap<u32, (u32, u32)>;
 
 /// Parses the kernel's CPU list format, such as `0-3,8`.
-pub fn parse(text: &str) -> Option<Set> {
-    let mut all = Set::new();
+pub fn parse(text: &str) -> Option<CpuSet> {
+    let mut all = CpuSet::new();
     for part in text.trim().split(',').filter(|part| !part.is_empty()) {
         let (first, last) = part.split_once('-').unwrap_or((part, part));
         let (first, last): (u32, u32) = (first.trim().parse().ok()?, last.trim().parse().ok()?);
@@ -28,14 +28,14 @@ pub fn parse(text: &str) -> Option<Set> {
     Some(all)
 }
 
-pub fn format(set: &Set) -> String {
+pub fn format(set: &CpuSet) -> String {
     set.iter().map(u32::to_string).collect::<Vec<_>>().join(",")
 }
 
 /// Selects `count` free CPUs. Prefers whole cores to single threads, and the fullest socket that has enough, so that
 /// later large requests still fit.
-pub fn take(count: usize, free: &Set, topology: &Topology) -> Option<Set> {
-    let (mut remaining, mut taken) = (free.clone(), Set::new());
+pub fn select_cpus(count: usize, free: &CpuSet, topology: &Topology) -> Option<CpuSet> {
+    let (mut remaining, mut taken) = (free.clone(), CpuSet::new());
     while taken.len() < count {
         let (need, location) = (count - taken.len(), |cpu: &u32| topology.get(cpu).copied().unwrap_or((0, *cpu)));
         let (mut sockets, mut cores) = (BTreeMap::<u32, usize>::new(), BTreeMap::<(u32, u32), Vec<u32>>::new());
@@ -65,7 +65,7 @@ pub(crate) fn exclusive_counts(of: &Pod) -> Vec<Option<usize>> {
     pod::init_and_regular_containers(of).map(|c| integer_request(c).filter(|_| is_guaranteed)).collect()
 }
 
-pub fn is_exclusive(of: &Pod) -> bool {
+pub fn has_exclusive_cpus(of: &Pod) -> bool {
     exclusive_counts(of).iter().any(Option::is_some)
 }
 
@@ -80,7 +80,8 @@ mod tests {
 
     #[test]
     fn cores_and_sockets_are_kept_whole() {
-        let taken = |count, free: &str| take(count, &parse(free).expect("a set"), &machine()).map(|set| format(&set));
+        let taken =
+            |count, free: &str| select_cpus(count, &parse(free).expect("a set"), &machine()).map(|set| format(&set));
         assert_eq!(taken(2, "1-7").as_deref(), Some("1,5"));
         assert_eq!(taken(1, "1-7").as_deref(), Some("4"));
         assert_eq!(taken(4, "1-7").as_deref(), Some("2,3,6,7"));

@@ -38,7 +38,7 @@ fn container_requests(container: &Container, is_init: bool) -> impl Iterator<Ite
 
 /// Selects `count` devices, or returns `None` if there are too few. The `reusable` devices of the pod's init containers
 /// come first, because the scheduler assumed that they are reused. Among the `free` ones, the `preferred` come first.
-pub fn choose(count: usize, reusable: &[String], free: &[String], preferred: &[String]) -> Option<Vec<String>> {
+pub fn select_devices(count: usize, reusable: &[String], free: &[String], preferred: &[String]) -> Option<Vec<String>> {
     let mut seen = BTreeSet::new();
     let all = reusable.iter().chain(preferred.iter().filter(|id| free.contains(id))).chain(free);
     let chosen: Vec<String> = all.filter(|id| seen.insert(*id)).take(count).cloned().collect();
@@ -65,7 +65,7 @@ mod tests {
     #[test]
     fn a_plugin_cannot_prefer_what_is_not_free() {
         let ids = |text: &str| text.chars().map(String::from).collect::<Vec<_>>();
-        assert_eq!(choose(3, &ids("s"), &ids("abc"), &ids("xcc")), Some(ids("sca")));
-        assert_eq!(choose(3, &ids("s"), &ids("a"), &ids("xy")), None);
+        assert_eq!(select_devices(3, &ids("s"), &ids("abc"), &ids("xcc")), Some(ids("sca")));
+        assert_eq!(select_devices(3, &ids("s"), &ids("a"), &ids("xy")), None);
     }
 }

@@ -41,7 +41,7 @@ pub fn has_limits(pod: &Pod) -> bool {
 }
 
 /// Returns the eviction reason, with upstream's message, if a limit is exceeded.
-pub fn exceeded(pod: &Pod, usage: &DiskUsage) -> Option<Reason> {
+pub fn eviction_reason(pod: &Pod, usage: &DiskUsage) -> Option<Reason> {
     let exceeds = |used: u64, limit: i64| i64::try_from(used).unwrap_or(i64::MAX) > limit;
     let of = |map: &BTreeMap<String, u64>, name: &str| map.get(name).copied().unwrap_or(0);
     let volume = limited_empty_dirs(pod).find(|(volume, _, limit)| exceeds(of(&usage.volumes, &volume.name), *limit));
@@ -88,7 +88,7 @@ mod tests {
                 volumes: [("v".to_owned(), volume), ("m".to_owned(), 100)].into(),
                 containers: [("a".to_owned(), a), ("b".to_owned(), b)].into(),
             };
-            assert_eq!(exceeded(&pod, &usage).map(|why| why.message).as_deref(), expected);
+            assert_eq!(eviction_reason(&pod, &usage).map(|why| why.message).as_deref(), expected);
         };
         check(512, 1024, 0, None);
         check(513, 0, 0, Some("Usage of EmptyDir volume \"v\" exceeds the limit \"512\". "));
@@ -103,6 +103,6 @@ mod tests {
         let volume = json!({"name": "v", "emptyDir": {"medium": "HugePages-2Mi"}});
         let pod = pod_of(json!({"containers": [limited("a", "0"), limited("b", "1Ki")], "volumes": [volume]}));
         let usage = DiskUsage { volumes: [("v".to_owned(), 2 << 20)].into(), containers: [("a".to_owned(), 1)].into() };
-        assert!(exceeded(&pod, &usage).is_none());
+        assert!(eviction_reason(&pod, &usage).is_none());
     }
 }

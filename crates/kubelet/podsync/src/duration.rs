@@ -12,14 +12,14 @@ pub fn go(duration: Duration) -> String {
         return format!("{nanos}ns");
     }
     if nanos < 1_000_000 {
-        return format!("{}µs", decimal(nanos, 1_000));
+        return format!("{}µs", format_decimal(nanos, 1_000));
     }
     if nanos < 1_000_000_000 {
-        return format!("{}ms", decimal(nanos, 1_000_000));
+        return format!("{}ms", format_decimal(nanos, 1_000_000));
     }
     let seconds = duration.as_secs();
     let (hours, minutes) = (seconds / 3600, seconds / 60 % 60);
-    let rest = decimal(nanos - u128::from(seconds / 60) * 60_000_000_000, 1_000_000_000);
+    let rest = format_decimal(nanos - u128::from(seconds / 60) * 60_000_000_000, 1_000_000_000);
     match (hours, minutes) {
         (0, 0) => format!("{rest}s"),
         (0, minutes) => format!("{minutes}m{rest}s"),
@@ -28,7 +28,7 @@ pub fn go(duration: Duration) -> String {
 }
 
 /// Formats `value / unit` as a decimal number without trailing zeros.
-fn decimal(value: u128, unit: u128) -> String {
+fn format_decimal(value: u128, unit: u128) -> String {
     let digits = unit.ilog10() as usize;
     let text = format!("{}.{:0digits$}", value / unit, value % unit);
     text.trim_end_matches('0').trim_end_matches('.').to_owned()

@@ -46,7 +46,7 @@ pub struct SignalLevel {
 }
 
 #[derive(Debug, Clone, Copy, PartialEq)]
-enum Amount {
+enum ThresholdAmount {
     Absolute(u64),
     Percent(f64),
 }
@@ -79,11 +79,11 @@ pub fn defaults() -> BTreeMap<String, String> {
 #[derive(Debug, Clone, PartialEq)]
 struct Threshold {
     signal: Signal,
-    amount: Amount,
+    amount: ThresholdAmount,
     /// How long a soft threshold must be crossed before pods are evicted. `None` for a hard threshold.
     grace: Option<SignedDuration>,
     /// The minimum reclaim: how far above the threshold the signal must rise before evictions stop.
-    reclaim: Option<Amount>,
+    reclaim: Option<ThresholdAmount>,
 }
 
 /// The eviction fields of a `KubeletConfiguration`.
@@ -122,7 +122,7 @@ impl Thresholds {
     pub fn parse(config: &Config) -> Result<Thresholds, String> {
         let mut all = Vec::<Threshold>::new();
         for (name, text) in config.hard.into_iter().flatten() {
-            all.extend(threshold(name, text, None, config).map_err(|e| format!("evictionHard: {e}"))?);
+            all.extend(parse_threshold(name, text, None, config).map_err(|e| format!("evictionHard: {e}"))?);
         }
         // The hard threshold of `memory.available` also applies to the pods' cgroup, unless that has its own.
         let signal = Signal::AllocatableMemoryAvailable;
@@ -135,7 +135,7 @@ impl Thresholds {
             let missing =
                 || format!("evictionSoftGracePeriod: a grace period is required for the evictionSoft signal {name}");
             let grace = grace.ok_or_else(missing)?;
-            all.extend(threshold(name, text, Some(grace), config).map_err(|e| format!("evictionSoft: {e}"))?);
+            all.extend(parse_threshold(name, text, Some(grace), config).map_err(|e| format!("evictionSoft: {e}"))?);
         }
         all.sort_by_key(|t| (t.signal, t.grace.is_some()));
         Ok(Thresholds(all))
@@ -150,7 +150,7 @@ impl Thresholds {
 }
 
 /// Parses one threshold. As upstream, 0% and 100% disable it.
-fn threshold(
+fn parse_threshold(
     name: &str,
     text: &str,
     grace: Option<SignedDuration>,
@@ -158,11 +158,11 @@ fn threshold(
 ) -> Result<Option<Threshold>, String> {
     let found = SIGNAL_NAMES.iter().find(|(known, _)| *known == name);
     let (_, signal) = found.ok_or_else(|| format!("unsupported eviction signal {name}"))?;
-    let reclaim = config.minimum_reclaim.and_then(|all| all.get(name)).map(|text| amount(text));
+    let reclaim = config.minimum_reclaim.and_then(|all| all.get(name)).map(|text| parse_amount(text));
     let reclaim = reclaim.transpose().map_err(|e| format!("evictionMinimumReclaim: {e}"))?;
-    Ok(match amount(text)? {
-        Amount::Absolute(0) => return Err(format!("eviction threshold {text} must be positive")),
-        Amount::Percent(off) if off == 0.0 || off == 100.0 => None,
+    Ok(match parse_amount(text)? {
+        ThresholdAmount::Absolute(0) => return Err(format!("eviction threshold {text} must be positive")),
+        ThresholdAmount::Percent(off) if off == 0.0 || off == 100.0 => None,
         amount => Some(Threshold { signal: *signal, amount, grace, reclaim }),
     })
 }
@@ -221,27 +221,27 @@ impl Signal {
     }
 }
 
-impl Amount {
+impl ThresholdAmount {
     #[expect(clippy::cast_precision_loss, clippy::cast_possible_truncation, clippy::cast_sign_loss, reason = "a share")]
     fn of(self, capacity: u64) -> u64 {
         match self {
-            Amount::Absolute(amount) => amount,
-            Amount::Percent(percent) => (capacity as f64 * percent / 100.0) as u64,
+            ThresholdAmount::Absolute(amount) => amount,
+            ThresholdAmount::Percent(percent) => (capacity as f64 * percent / 100.0) as u64,
         }
     }
 }
 
-fn amount(text: &str) -> Result<Amount, String> {
+fn parse_amount(text: &str) -> Result<ThresholdAmount, String> {
     if let Some(number) = text.strip_suffix('%') {
         let percent = f64::from_str(number).map_err(|_| format!("{text:?} is not a valid percentage"))?;
         return match percent {
-            0.0..=100.0 => Ok(Amount::Percent(percent)),
+            0.0..=100.0 => Ok(ThresholdAmount::Percent(percent)),
             _ => Err(format!("eviction percentage threshold {text} must be between 0% and 100%")),
         };
     }
     let quantity: api::quantity::Quantity = text.parse().map_err(|_| format!("{text:?} is not a valid quantity"))?;
     match u64::try_from(quantity.value()) {
-        Ok(amount) => Ok(Amount::Absolute(amount)),
+        Ok(amount) => Ok(ThresholdAmount::Absolute(amount)),
         Err(_) => Err(format!("eviction threshold {text} must be positive")),
     }
 }

@@ -40,9 +40,9 @@ pub fn check_supported(pod: &Pod, container: Option<&str>) -> Result<(), Reason>
 }
 
 /// Describes the fields that a node ignores because their gate is off, as upstream's does. `None` if there are none.
-pub fn ignored(pod: &Pod, is_on: impl Fn(Gate) -> bool) -> Option<String> {
+pub fn describe_ignored_fields(pod: &Pod, is_on: impl Fn(Gate) -> bool) -> Option<String> {
     let is_ignored =
-        |field: &fields::Found| !NOT_IGNORED.contains(&field.gate) && !Gate::named(field.gate).is_some_and(&is_on);
+        |field: &fields::GatedField| !NOT_IGNORED.contains(&field.gate) && !Gate::named(field.gate).is_some_and(&is_on);
     let spec = serde_json::json!({"spec": codec::to_value(pod.spec.as_ref()?).ok()?});
     let found = fields::find("Pod", &spec).into_iter().filter(is_ignored);
     let list = Vec::from_iter(found.map(|field| format!("{} ({})", field.path(), field.gate))).join(", ");
@@ -80,8 +80,8 @@ mod tests {
     fn a_field_is_reported_as_ignored_while_its_gate_is_off() {
         let pod =
             decoded(&json!({"volumes": [{"name": "a", "emptyDir": {}}, {"name": "b", "emptyDir": {"mode": 0o700}}]}));
-        let message = ignored(&pod, |_| false).expect("ignored");
+        let message = describe_ignored_fields(&pod, |_| false).expect("ignored");
         assert!(message.ends_with(": spec.volumes[1].emptyDir.mode (EmptyDirVolumeMode)"), "{message}");
-        assert_eq!(ignored(&pod, |_| true), None);
+        assert_eq!(describe_ignored_fields(&pod, |_| true), None);
     }
 }

@@ -17,7 +17,7 @@ pub fn check(image: &str) -> Result<(), String> {
         let library = if domain.is_none() && !path.contains('/') { "library/" } else { "" };
         return Err(format!("{MALFORMED}: repository name ({library}{path}) must be lowercase"));
     }
-    if domain.is_some_and(|d| !is_domain(d)) || !path.split('/').all(is_path_component) || !is_suffix(suffix) {
+    if domain.is_some_and(|d| !is_domain(d)) || !path.split('/').all(is_path_component) || !is_tag_and_digest(suffix) {
         return Err(MALFORMED.to_owned());
     }
     if domain.map_or(0, |d| d.len() + 1) + path.len() > MAX_NAME {
@@ -81,7 +81,7 @@ fn is_path_component(component: &str) -> bool {
 }
 
 /// Validates the `[:tag][@digest]` part of a reference.
-fn is_suffix(suffix: &str) -> bool {
+fn is_tag_and_digest(suffix: &str) -> bool {
     let (tag, digest) = match suffix.split_once('@') {
         Some((tag, digest)) => (tag, Some(digest)),
         None => (suffix, None),

@@ -11,7 +11,7 @@ pub const CONTAINER_HASH: &str = "io.kubernetes.container.hash";
 pub const CONTAINER_RESOURCES: &str = "io.kubernetes.container.resources";
 /// The time of the last `RestartAllContainers` action before the container was created ([`crate::Container::round`]),
 /// in RFC 3339.
-pub const CONTAINER_ROUND: &str = "io.coxswain.container.round";
+pub const RESTART_ALL_TIME: &str = "io.coxswain.container.round";
 pub const RESTART_COUNT: &str = "io.kubernetes.container.restartCount";
 pub const TERMINATION_MESSAGE_PATH: &str = "io.kubernetes.container.terminationMessagePath";
 pub const TERMINATION_MESSAGE_POLICY: &str = "io.kubernetes.container.terminationMessagePolicy";

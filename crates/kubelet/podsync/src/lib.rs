@@ -40,9 +40,9 @@ pub mod transitions;
 pub mod victim;
 pub mod volume_pressure;
 
-pub use actions::{ContainerStart, Kill, KillSteps, Plan, StartJob};
+pub use actions::{ContainerKill, ContainerStart, KillSteps, Plan, StartJob};
 pub use backoff::Backoff;
-pub use plan::{Input, Stage, plan};
+pub use plan::{PlanInput, PodLifecycle, plan_pod_actions};
 pub use probe::{Outcome, ProbeResults};
 pub use reason::Reason;
 pub use resize::{PodCgroup, Resize};

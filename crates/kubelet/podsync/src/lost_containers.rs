@@ -74,7 +74,7 @@ pub(crate) fn exited_state(pod: &Pod, instance: &Container, now: Timestamp) -> S
     let reported =
         container_statuses(pod).find(|reported| id(reported) == instance.id).and_then(reported_termination).cloned();
     let (started_at, finished_at) = (instance.started_at().map(Time), Some(Time(now)));
-    State::Exited(exit(reported.unwrap_or_else(|| ContainerStateTerminated {
+    State::Exited(to_exit(reported.unwrap_or_else(|| ContainerStateTerminated {
         started_at,
         finished_at,
         ..unknown_termination()
@@ -90,7 +90,7 @@ pub(crate) fn reported_termination(reported: &ContainerStatus) -> Option<&Contai
         .or_else(|| terminated_state(reported.last_state.as_ref()).filter(is_same_instance))
 }
 
-fn exit(terminated: ContainerStateTerminated) -> Exit {
+fn to_exit(terminated: ContainerStateTerminated) -> Exit {
     Exit {
         code: terminated.exit_code,
         reason: terminated.reason.unwrap_or_default(),
@@ -101,7 +101,7 @@ fn exit(terminated: ContainerStateTerminated) -> Exit {
 }
 
 fn instance_from_status(reported: &ContainerStatus, runtime: &PodRuntime, now: Timestamp) -> Container {
-    let terminated = exit(reported_termination(reported).cloned().unwrap_or_else(|| ContainerStateTerminated {
+    let terminated = to_exit(reported_termination(reported).cloned().unwrap_or_else(|| ContainerStateTerminated {
         started_at: reported.state.as_ref().and_then(|state| state.running.as_ref()?.started_at.clone()),
         finished_at: Some(Time(now)),
         ..unknown_termination()

@@ -17,7 +17,7 @@ pub struct Policy {
 
 /// The memory QoS settings of one cgroup, in bytes. The default equals the kernel's defaults.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Values {
+pub struct CgroupValues {
     /// Memory that is never reclaimed.
     pub min: u64,
     /// Memory that is reclaimed only if no other can be.
@@ -26,7 +26,7 @@ pub struct Values {
     pub high: Option<u64>,
 }
 
-impl Values {
+impl CgroupValues {
     /// Returns each cgroup file with its contents.
     pub fn files(self) -> [(&'static str, String); 3] {
         let high = self.high.map_or_else(|| "max".to_owned(), |bytes| bytes.to_string());
@@ -36,41 +36,41 @@ impl Values {
 
 impl Policy {
     /// Returns the values of a container. `limit` is 0 if it has none, and `allocatable` is the node's memory.
-    pub fn container(self, pod: &Pod, container: &Container, limit: i64, allocatable: i64) -> Values {
+    pub fn container_values(self, pod: &Pod, container: &Container, limit: i64, allocatable: i64) -> CgroupValues {
         let request = memory_request(container);
         // A container that has its limit from the pod is throttled by the pod's cgroup.
         let is_inherited = pod_level_limit(pod) == Some(limit);
-        let high = self.high(request, if limit > 0 { limit } else { allocatable }).filter(|_| !is_inherited);
-        Values { high, ..self.protection(pod, request) }
+        let high = self.memory_high(request, if limit > 0 { limit } else { allocatable }).filter(|_| !is_inherited);
+        CgroupValues { high, ..self.reclaim_protection(pod, request) }
     }
 
     /// Returns the values of a pod's cgroup. Only a pod-level limit throttles its containers together.
-    pub fn pod(self, pod: &Pod) -> Values {
+    pub fn pod_values(self, pod: &Pod) -> CgroupValues {
         let request = pod_request_milli(pod, "memory") / 1000;
-        let high = pod_level_limit(pod).and_then(|_| self.high(request, pod_limit_milli(pod, "memory") / 1000));
-        Values { high, ..self.protection(pod, request) }
+        let high = pod_level_limit(pod).and_then(|_| self.memory_high(request, pod_limit_milli(pod, "memory") / 1000));
+        CgroupValues { high, ..self.reclaim_protection(pod, request) }
     }
 
     /// Returns the values of `kubepods` and of the Burstable class. A cgroup's protection counts only as far as each of
     /// its ancestors has it too.
-    pub fn ancestors<'a>(self, pods: impl Iterator<Item = &'a Pod> + Clone) -> [Values; 2] {
+    pub fn qos_cgroup_values<'a>(self, pods: impl Iterator<Item = &'a Pod> + Clone) -> [CgroupValues; 2] {
         let [guaranteed, burstable] = [Qos::Guaranteed, Qos::Burstable].map(|class| {
             let members = pods.clone().filter(|pod| self.reserves && qos::class(pod) == class);
             requested_milli(members, "memory").unsigned_abs() / 1000
         });
-        let class = Values { low: burstable, ..Values::default() };
-        [Values { min: guaranteed + burstable, ..class }, class]
+        let class = CgroupValues { low: burstable, ..CgroupValues::default() };
+        [CgroupValues { min: guaranteed + burstable, ..class }, class]
     }
 
-    fn protection(self, pod: &Pod, request: i64) -> Values {
+    fn reclaim_protection(self, pod: &Pod, request: i64) -> CgroupValues {
         let bytes = if self.reserves { request.max(0).unsigned_abs() } else { 0 };
         match qos::class(pod) {
-            Qos::Guaranteed => Values { min: bytes, ..Values::default() },
-            Qos::Burstable | Qos::BestEffort => Values { low: bytes, ..Values::default() },
+            Qos::Guaranteed => CgroupValues { min: bytes, ..CgroupValues::default() },
+            Qos::Burstable | Qos::BestEffort => CgroupValues { low: bytes, ..CgroupValues::default() },
         }
     }
 
-    fn high(self, request: i64, limit: i64) -> Option<u64> {
+    fn memory_high(self, request: i64, limit: i64) -> Option<u64> {
         let headroom = (limit.saturating_sub(request) as f64 * self.throttling_factor?) as i64;
         (headroom > 0).then(|| request.saturating_add(headroom).unsigned_abs())
     }
@@ -103,14 +103,18 @@ mod tests {
         json!({"requests": {"memory": "40"}, "limits": {"memory": "100"}})
     }
 
-    fn shown(values: Values) -> String {
+    fn shown(values: CgroupValues) -> String {
         values.files().map(|(_, value)| value).join(" ")
     }
 
     /// Returns the files of the container and of the pod, on a node with 1000 bytes.
     fn files(policy: Policy, pod: &Pod) -> [String; 2] {
         let container = &crate::pod::containers(pod)[0];
-        [policy.container(pod, container, container_limits(container).memory_bytes, 1000), policy.pod(pod)].map(shown)
+        [
+            policy.container_values(pod, container, container_limits(container).memory_bytes, 1000),
+            policy.pod_values(pod),
+        ]
+        .map(shown)
     }
 
     #[test]
@@ -138,7 +142,7 @@ mod tests {
     #[test]
     fn ancestors_cover_the_protection_of_their_pods() {
         let pods = [guaranteed(), burstable(), burstable(), json!({})].map(|resources| pod(&resources));
-        assert_eq!(ALL.ancestors(pods.iter()).map(shown), ["180 80 max", "0 80 max"]);
-        assert_eq!(Policy::default().ancestors(pods.iter()), [Values::default(); 2]);
+        assert_eq!(ALL.qos_cgroup_values(pods.iter()).map(shown), ["180 80 max", "0 80 max"]);
+        assert_eq!(Policy::default().qos_cgroup_values(pods.iter()), [CgroupValues::default(); 2]);
     }
 }

@@ -9,7 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::core::v1::{Container as Spec, ContainerStatus, Pod};
 
-use crate::actions::{ContainerStart, Kill, KillSteps, Plan, StartJob};
+use crate::actions::{ContainerKill, ContainerStart, KillSteps, Plan, StartJob};
 use crate::duration;
 use crate::lost_containers;
 use crate::pod::{self, RestartPolicy};
@@ -25,7 +25,7 @@ const DEFERRED_RESIZE_RETRY: SignedDuration = SignedDuration::from_secs(10);
 
 /// Whether the pod should run or terminate.
 #[derive(Debug, Clone, PartialEq)]
-pub enum Stage {
+pub enum PodLifecycle {
     Run,
     /// All containers stop within the grace period. `failed` is set if the kubelet fails the pod, as in an eviction.
     Terminate {
@@ -34,9 +34,9 @@ pub enum Stage {
     },
 }
 
-pub struct Input<'a> {
+pub struct PlanInput<'a> {
     pub pod: &'a Pod,
-    pub stage: &'a Stage,
+    pub stage: &'a PodLifecycle,
     pub runtime: &'a PodRuntime,
     pub sync_state: &'a SyncState,
     /// The probe results by container ID.
@@ -44,14 +44,14 @@ pub struct Input<'a> {
     pub now: Timestamp,
 }
 
-pub fn plan(input: &Input) -> Plan {
+pub fn plan_pod_actions(input: &PlanInput) -> Plan {
     let runtime =
         lost_containers::with_lost_instances(input.pod, input.runtime, &input.sync_state.last_instances, input.now);
-    let input = &Input { runtime: &runtime, ..*input };
+    let input = &PlanInput { runtime: &runtime, ..*input };
     let mut plan = Plan::default();
     match input.stage {
-        Stage::Terminate { grace_seconds, .. } => tear_down(input, &mut plan, *grace_seconds),
-        Stage::Run => plan_running(input, &mut plan),
+        PodLifecycle::Terminate { grace_seconds, .. } => tear_down(input, &mut plan, *grace_seconds),
+        PodLifecycle::Run => plan_running(input, &mut plan),
     }
     if awaiting_restart(input).any(Container::is_running) {
         // The pod's cgroup cannot shrink below a container that still has its old limits.
@@ -63,7 +63,7 @@ pub fn plan(input: &Input) -> Plan {
 }
 
 /// Returns the container instances that have to be replaced before a resize is complete.
-pub(crate) fn awaiting_restart<'a>(input: &'a Input) -> impl Iterator<Item = &'a Container> {
+pub(crate) fn awaiting_restart<'a>(input: &'a PlanInput) -> impl Iterator<Item = &'a Container> {
     let sidecars = pod::init_containers(input.pod).iter().filter(|spec| pod::is_sidecar(spec));
     sidecars.chain(pod::containers(input.pod)).filter(|spec| spec.resize_policy.is_some()).filter_map(|spec| {
         let latest = input.runtime.latest(&spec.name)?;
@@ -73,7 +73,7 @@ pub(crate) fn awaiting_restart<'a>(input: &'a Input) -> impl Iterator<Item = &'a
 }
 
 /// Returns when `activeDeadlineSeconds` expires, unless the pod has already terminated.
-pub(crate) fn deadline(pod: &Pod) -> Option<Timestamp> {
+pub(crate) fn active_deadline(pod: &Pod) -> Option<Timestamp> {
     let seconds = pod.spec.as_ref()?.active_deadline_seconds?;
     let status = pod.status.as_ref().filter(|status| !pod::has_terminal_phase(status))?;
     let start = status.start_time.as_ref()?.0;
@@ -83,7 +83,7 @@ pub(crate) fn deadline(pod: &Pod) -> Option<Timestamp> {
 /// Returns whether the pod exceeded `activeDeadlineSeconds`. One that finished in time did not, even if the kubelet
 /// notices that only after the deadline.
 pub fn is_past_deadline(pod: &Pod, runtime: &PodRuntime, now: Timestamp) -> bool {
-    let Some(end) = deadline(pod).filter(|end| *end <= now) else { return false };
+    let Some(end) = active_deadline(pod).filter(|end| *end <= now) else { return false };
     let finished_in_time = |spec: &Spec| {
         let exit = runtime.latest(&spec.name).and_then(Container::exit);
         exit.is_some_and(|exit| {
@@ -93,12 +93,12 @@ pub fn is_past_deadline(pod: &Pod, runtime: &PodRuntime, now: Timestamp) -> bool
     runtime.any_running() || !pod::containers(pod).iter().all(finished_in_time)
 }
 
-fn plan_running(input: &Input, plan: &mut Plan) {
-    if let Some(end) = deadline(input.pod).filter(|end| *end > input.now) {
-        plan.wake(end);
+fn plan_running(input: &PlanInput, plan: &mut Plan) {
+    if let Some(end) = active_deadline(input.pod).filter(|end| *end > input.now) {
+        plan.wake_no_later_than(end);
     }
     if input.sync_state.pending_resize.as_ref().is_some_and(|why| why.reason == "Deferred") {
-        plan.wake(input.now + DEFERRED_RESIZE_RETRY);
+        plan.wake_no_later_than(input.now + DEFERRED_RESIZE_RETRY);
     }
     match input.runtime.current_sandbox(pod::host_network(input.pod)) {
         Some(sandbox) => plan_in_sandbox(input, plan, sandbox),
@@ -107,7 +107,7 @@ fn plan_running(input: &Input, plan: &mut Plan) {
 }
 
 /// Plans for a pod without a usable sandbox: stops the old one and its containers, then creates a new one.
-fn replace_sandbox(input: &Input, plan: &mut Plan) {
+fn replace_sandbox(input: &PlanInput, plan: &mut Plan) {
     let first = first_containers_to_start(input);
     let ended = first.is_empty();
     if !ended {
@@ -122,11 +122,11 @@ fn replace_sandbox(input: &Input, plan: &mut Plan) {
         return;
     }
     let attempt = input.runtime.sandboxes.first().map_or(0, |s| s.attempt + 1);
-    schedule_job(input, plan, StartJob { create_sandbox: Some(attempt), start: first });
+    schedule_start_job(input, plan, StartJob { create_sandbox: Some(attempt), start: first });
 }
 
 /// Returns the containers to start first in a new sandbox. There are none if the pod has completed.
-fn first_containers_to_start(input: &Input) -> Vec<ContainerStart> {
+fn first_containers_to_start(input: &PlanInput) -> Vec<ContainerStart> {
     if has_failed_to_initialize(input) {
         return Vec::new();
     }
@@ -152,7 +152,7 @@ fn first_containers_to_start(input: &Input) -> Vec<ContainerStart> {
 }
 
 /// Returns whether the last container that was started is an init container that its policy or rules will restart.
-fn retries_init_container(input: &Input) -> bool {
+fn retries_init_container(input: &PlanInput) -> bool {
     let all = pod::init_and_regular_containers(input.pod);
     let Some((spec, last)) = all.rev().find_map(|spec| Some((spec, input.runtime.latest(&spec.name)?))) else {
         return false;
@@ -164,29 +164,29 @@ fn retries_init_container(input: &Input) -> bool {
 }
 
 /// Returns the sandboxes that may still hold an IP address, netfilter rules or a process.
-fn unstopped_sandboxes<'a>(input: &Input<'a>) -> impl Iterator<Item = &'a Sandbox> + use<'a> {
+fn unstopped_sandboxes<'a>(input: &PlanInput<'a>) -> impl Iterator<Item = &'a Sandbox> + use<'a> {
     let sync_state = input.sync_state;
     input.runtime.sandboxes.iter().filter(|s| s.ready || !sync_state.stopped.contains(&s.id))
 }
 
 /// Returns the containers that still run in a lost sandbox. The back-off of each counts from its previous crash, if
 /// any.
-fn displaced_containers(input: &Input) -> BTreeMap<String, Option<Timestamp>> {
+fn displaced_containers(input: &PlanInput) -> BTreeMap<String, Option<Timestamp>> {
     let running = input.runtime.containers.iter().filter(|c| c.may_run() && !is_displaced(input, c));
     running.map(|c| (c.id.clone(), last_exit(input, &c.name))).collect()
 }
 
 /// Returns whether the instance predates the last `RestartAllContainers` action, and so has to be replaced.
-pub(crate) fn is_superseded(input: &Input, container: &Container) -> bool {
+pub(crate) fn is_superseded(input: &PlanInput, container: &Container) -> bool {
     RestartAll::of(input.pod, input.runtime).is_some_and(|trigger| trigger.supersedes(container))
 }
 
-pub(crate) fn is_restarting_all(input: &Input) -> bool {
+pub(crate) fn is_restarting_all(input: &PlanInput) -> bool {
     RestartAll::of(input.pod, input.runtime).is_some_and(|trigger| trigger.is_in_progress(input.pod, input.runtime))
 }
 
 /// Returns whether an init container has failed and will not be restarted.
-pub(crate) fn has_failed_to_initialize(input: &Input) -> bool {
+pub(crate) fn has_failed_to_initialize(input: &PlanInput) -> bool {
     pod::init_containers(input.pod).iter().any(|spec| {
         let latest = input.runtime.latest(&spec.name).filter(|c| !is_displaced(input, c) && !is_superseded(input, c));
         latest
@@ -197,7 +197,7 @@ pub(crate) fn has_failed_to_initialize(input: &Input) -> bool {
 
 /// Returns whether the instance is restarted regardless of its exit code: it was stopped for a restart or because its
 /// sandbox was lost, or the pod's status already reports it as waiting for a restart.
-pub(crate) fn must_restart(input: &Input, spec: &Spec, container: &Container) -> bool {
+pub(crate) fn must_restart(input: &PlanInput, spec: &Spec, container: &Container) -> bool {
     let is_waiting_for_restart = |reported: &ContainerStatus| {
         let last = reported.last_state.as_ref().and_then(|last| last.terminated.as_ref()?.container_id.as_ref());
         let is_this_instance =
@@ -209,40 +209,40 @@ pub(crate) fn must_restart(input: &Input, spec: &Spec, container: &Container) ->
         || (is_displaced(input, container) && restart::policy(input.pod, spec) != RestartPolicy::Never)
 }
 
-fn is_displaced(input: &Input, container: &Container) -> bool {
+fn is_displaced(input: &PlanInput, container: &Container) -> bool {
     input.sync_state.displaced.contains_key(&container.id)
 }
 
 /// Returns when the container's newest exited instance finished.
-fn last_exit(input: &Input, name: &str) -> Option<Timestamp> {
+fn last_exit(input: &PlanInput, name: &str) -> Option<Timestamp> {
     let dead = input.runtime.containers.iter().filter(|c| c.name == name).find_map(Container::exit);
     dead.and_then(|exit| exit.finished_at)
 }
 
-fn container_start(input: &Input, spec: &Spec) -> ContainerStart {
+fn container_start(input: &PlanInput, spec: &Spec) -> ContainerStart {
     let latest = input.runtime.latest(&spec.name);
     let displaced = latest.and_then(|c| input.sync_state.displaced.get(&c.id).copied());
     ContainerStart {
         name: spec.name.clone(),
         restart_count: latest.map_or(0, |c| c.restart_count + 1),
         crashed_at: displaced.unwrap_or_else(|| last_exit(input, &spec.name)),
-        round: restart::round(input.pod, input.runtime),
+        round: restart::last_restart_all_time(input.pod, input.runtime),
     }
 }
 
-fn schedule_job(input: &Input, plan: &mut Plan, mut job: StartJob) {
+fn schedule_start_job(input: &PlanInput, plan: &mut Plan, mut job: StartJob) {
     job.start.retain(|start| !is_backed_off(input, plan, start));
     if input.sync_state.is_job_running || (job.create_sandbox.is_none() && job.start.is_empty()) {
         return;
     }
     match input.sync_state.retry_at.filter(|at| *at > input.now) {
-        Some(at) => plan.wake(at),
+        Some(at) => plan.wake_no_later_than(at),
         None => plan.job = Some(job),
     }
 }
 
 /// Returns whether a crash or image pull back-off delays the start, and adds that to the plan.
-fn is_backed_off(input: &Input, plan: &mut Plan, start: &ContainerStart) -> bool {
+fn is_backed_off(input: &PlanInput, plan: &mut Plan, start: &ContainerStart) -> bool {
     let (name, sync_state) = (&start.name, input.sync_state);
     if sync_state.starting.contains(name) {
         return false;
@@ -269,16 +269,16 @@ fn is_backed_off(input: &Input, plan: &mut Plan, start: &ContainerStart) -> bool
 fn add_back_off(plan: &mut Plan, name: &str, reason: Reason, until: Timestamp) {
     plan.backed_off.push((name.to_owned(), reason.clone()));
     plan.waiting.insert(name.to_owned(), reason);
-    plan.wake(until);
+    plan.wake_no_later_than(until);
 }
 
-fn plan_in_sandbox(input: &Input, plan: &mut Plan, sandbox: &Sandbox) {
+fn plan_in_sandbox(input: &PlanInput, plan: &mut Plan, sandbox: &Sandbox) {
     let is_ephemeral = |c: &Container| pod::ephemeral_containers(input.pod).iter().any(|spec| spec.name == c.name);
     let superseded =
         input.runtime.containers.iter().filter(|c| c.may_run() && is_superseded(input, c) && !is_ephemeral(c));
     let superseded: Vec<&Container> = superseded.collect();
     if !superseded.is_empty() {
-        return superseded.into_iter().for_each(|c| kill(input, plan, c, 0, ""));
+        return superseded.into_iter().for_each(|c| add_kill(input, plan, c, 0, ""));
     }
     let mut job = StartJob { create_sandbox: None, start: Vec::new() };
     let progress = plan_init_containers(input, plan, sandbox, &mut job);
@@ -294,15 +294,15 @@ fn plan_in_sandbox(input: &Input, plan: &mut Plan, sandbox: &Sandbox) {
     if progress == InitProgress::Pending {
         // An init container that has not started yet may have been resized.
         plan.resizes_pod_cgroup = resizes_pod_cgroup;
-        return schedule_job(input, plan, job);
+        return schedule_start_job(input, plan, job);
     }
     let active = plan_regular_containers(input, plan, sandbox, &mut job);
     plan.resizes_pod_cgroup = active > 0 && resizes_pod_cgroup;
-    if active == 0 { plan_completion(input, plan) } else { schedule_job(input, plan, job) }
+    if active == 0 { plan_completion(input, plan) } else { schedule_start_job(input, plan, job) }
 }
 
 /// Plans for a pod that has completed: stops its sidecars, then its sandbox.
-fn plan_completion(input: &Input, plan: &mut Plan) {
+fn plan_completion(input: &PlanInput, plan: &mut Plan) {
     plan.waiting.clear();
     plan.backed_off.clear();
     // A sidecar may fail its probe while it drains, which must not restart it.
@@ -312,7 +312,7 @@ fn plan_completion(input: &Input, plan: &mut Plan) {
 }
 
 /// Plans the regular containers. Returns how many of them run, will start or wait for a restart.
-fn plan_regular_containers(input: &Input, plan: &mut Plan, sandbox: &Sandbox, job: &mut StartJob) -> usize {
+fn plan_regular_containers(input: &PlanInput, plan: &mut Plan, sandbox: &Sandbox, job: &mut StartJob) -> usize {
     let mut active = 0;
     for spec in pod::containers(input.pod) {
         let ended = || input.runtime.latest(&spec.name).filter(|c| c.exit().is_some());
@@ -327,7 +327,7 @@ fn plan_regular_containers(input: &Input, plan: &mut Plan, sandbox: &Sandbox, jo
                 if !restart::should_restart(input.pod, spec, exit.code) && !must_restart(input, spec, c) => {}
             Some((c, State::Unknown)) => {
                 active += 1;
-                kill_unknown(input, plan, c);
+                kill_in_unknown_state(input, plan, c);
             }
             _ => {
                 active += 1;
@@ -348,7 +348,7 @@ enum InitProgress {
 }
 
 /// Plans the init containers in order, up to the first that has not completed or, for a sidecar, started.
-fn plan_init_containers(input: &Input, plan: &mut Plan, sandbox: &Sandbox, job: &mut StartJob) -> InitProgress {
+fn plan_init_containers(input: &PlanInput, plan: &mut Plan, sandbox: &Sandbox, job: &mut StartJob) -> InitProgress {
     let specs = pod::init_containers(input.pod);
     let in_sandbox = |name: &str| input.runtime.latest_in(&sandbox.id, name).filter(|c| !is_superseded(input, c));
     let has_regular_container = pod::containers(input.pod).iter().any(|c| in_sandbox(&c.name).is_some());
@@ -357,7 +357,7 @@ fn plan_init_containers(input: &Input, plan: &mut Plan, sandbox: &Sandbox, job: 
     for (index, spec) in specs.iter().enumerate() {
         let has_run = has_regular_container || index < last_created;
         match in_sandbox(&spec.name).map(|c| (c, &c.state)) {
-            Some((c, State::Unknown)) => kill_unknown(input, plan, c),
+            Some((c, State::Unknown)) => kill_in_unknown_state(input, plan, c),
             Some((c, State::Running { .. })) if pod::is_sidecar(spec) => {
                 check_running_container(input, plan, spec, c);
                 if is_started(input, spec, c) {
@@ -382,14 +382,14 @@ fn plan_init_containers(input: &Input, plan: &mut Plan, sandbox: &Sandbox, job: 
 }
 
 /// Returns whether the container is running, past its postStart hook, and past its startup probe if it has one.
-pub(crate) fn is_started(input: &Input, spec: &Spec, container: &Container) -> bool {
+pub(crate) fn is_started(input: &PlanInput, spec: &Spec, container: &Container) -> bool {
     container.is_running()
         && !input.sync_state.starting.contains(&spec.name)
         && (spec.startup_probe.is_none()
             || input.probes.get(&container.id).is_some_and(|p| p.startup == Some(Outcome::Success)))
 }
 
-fn check_running_container(input: &Input, plan: &mut Plan, spec: &Spec, container: &Container) {
+fn check_running_container(input: &PlanInput, plan: &mut Plan, spec: &Spec, container: &Container) {
     let name = &spec.name;
     let probed = input.probes.get(&container.id).copied().unwrap_or_default();
     let is_changed = !pod::has_hash(spec, &container.hash);
@@ -402,7 +402,7 @@ fn check_running_container(input: &Input, plan: &mut Plan, spec: &Spec, containe
     } else if resize::needs_restart(spec, container) {
         plan.restarting.push(container.id.clone());
         let message = format!("Container {name} resize requires restart");
-        return kill(input, plan, container, pod::grace_period(input.pod), &message);
+        return add_kill(input, plan, container, pod::grace_period(input.pod), &message);
     } else {
         plan.resizes.extend(resize::pending_update(spec, container));
         return;
@@ -411,35 +411,35 @@ fn check_running_container(input: &Input, plan: &mut Plan, spec: &Spec, containe
     plan.restarting.extend(restarted.then(|| container.id.clone()));
     let message = if restarted { format!("{message}, will be restarted") } else { message };
     let own = probe.and_then(|p| p.termination_grace_period_seconds);
-    kill(input, plan, container, own.unwrap_or_else(|| pod::grace_period(input.pod)), &message);
+    add_kill(input, plan, container, own.unwrap_or_else(|| pod::grace_period(input.pod)), &message);
 }
 
-fn kill_unknown(input: &Input, plan: &mut Plan, container: &Container) {
+fn kill_in_unknown_state(input: &PlanInput, plan: &mut Plan, container: &Container) {
     let message = "Container is in unknown state, try killing it before restart";
-    kill(input, plan, container, pod::grace_period(input.pod), message);
+    add_kill(input, plan, container, pod::grace_period(input.pod), message);
 }
 
-fn kill(input: &Input, plan: &mut Plan, container: &Container, grace_seconds: i64, message: &str) {
+fn add_kill(input: &PlanInput, plan: &mut Plan, container: &Container, grace_seconds: i64, message: &str) {
     plan.kills.extend(new_kill(input, container, grace_seconds, message));
 }
 
 /// Returns a kill with hook and signal, or `None` if the container is already being stopped.
-fn new_kill(input: &Input, container: &Container, grace_seconds: i64, message: &str) -> Option<Kill> {
+fn new_kill(input: &PlanInput, container: &Container, grace_seconds: i64, message: &str) -> Option<ContainerKill> {
     let (id, name) = (container.id.clone(), container.name.clone());
     let message = if message.is_empty() { format!("Stopping container {name}") } else { message.to_owned() };
-    let kill = Kill { id, name, message, grace_seconds, steps: KillSteps::HookAndSignal };
+    let kill = ContainerKill { id, name, message, grace_seconds, steps: KillSteps::HookAndSignal };
     (!input.sync_state.killing.contains(&kill.id)).then_some(kill)
 }
 
 /// Stops the regular containers, then the sidecars in reverse order with the remaining grace period, then the
 /// sandboxes. Once the grace period is over, the remaining sidecars are stopped together.
-fn tear_down(input: &Input, plan: &mut Plan, grace_seconds: i64) {
+fn tear_down(input: &PlanInput, plan: &mut Plan, grace_seconds: i64) {
     plan.stops_pod = true;
     let sidecars: Vec<&Spec> = pod::init_containers(input.pod).iter().filter(|c| pod::is_sidecar(c)).collect();
     let running = || input.runtime.containers.iter().filter(|c| c.may_run());
     let mut others_run = false;
     for main in running().filter(|c| sidecars.iter().all(|spec| spec.name != c.name)) {
-        kill(input, plan, main, grace_seconds, "");
+        add_kill(input, plan, main, grace_seconds, "");
         others_run = true;
     }
     let since = input.sync_state.stopping_since.unwrap_or(input.now);
@@ -453,9 +453,9 @@ fn tear_down(input: &Input, plan: &mut Plan, grace_seconds: i64) {
                 KillSteps::Signal
             };
             if steps == KillSteps::Hook || !others_run || left == 0 {
-                plan.kills.extend(new_kill(input, sidecar, left, "").map(|kill| Kill { steps, ..kill }));
+                plan.kills.extend(new_kill(input, sidecar, left, "").map(|kill| ContainerKill { steps, ..kill }));
             } else if let Ok(end) = since.checked_add(SignedDuration::from_secs(grace_seconds)) {
-                plan.wake(end);
+                plan.wake_no_later_than(end);
             }
             others_run = true;
         }
@@ -469,7 +469,7 @@ fn tear_down(input: &Input, plan: &mut Plan, grace_seconds: i64) {
 
 /// Removes exited instances and unused sandboxes. Keeps the newest sandbox, and one exited instance per container for
 /// its logs and exit code.
-fn collect_garbage(input: &Input, plan: &mut Plan) {
+fn collect_garbage(input: &PlanInput, plan: &mut Plan) {
     if input.sync_state.is_job_running {
         return;
     }

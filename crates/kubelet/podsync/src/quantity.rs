@@ -5,23 +5,23 @@ use std::collections::BTreeMap;
 use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
 
 /// Parses a quantity. Invalid text counts as zero, since the API server has validated it.
-fn read(quantity: &Quantity) -> api::quantity::Quantity {
+fn parse_or_zero(quantity: &Quantity) -> api::quantity::Quantity {
     quantity.0.parse().unwrap_or_default()
 }
 
 /// Whole units, rounded up, as Go's `Quantity.Value()`.
 pub fn value(quantity: &Quantity) -> i64 {
-    read(quantity).value()
+    parse_or_zero(quantity).value()
 }
 
 /// Thousandths, rounded up, as Go's `Quantity.MilliValue()`.
 pub fn milli(quantity: &Quantity) -> i64 {
-    read(quantity).milli_value()
+    parse_or_zero(quantity).milli_value()
 }
 
 /// Returns `quantity / divisor`, rounded up, for the downward API. A fractional divisor is applied in thousandths.
 pub fn divide(quantity: &Quantity, divisor: &Quantity) -> i64 {
-    let (quantity, divisor) = (read(quantity), read(divisor));
+    let (quantity, divisor) = (parse_or_zero(quantity), parse_or_zero(divisor));
     let (dividend, by) = if divisor.milli_value() % 1000 == 0 {
         (quantity.value(), divisor.value())
     } else {

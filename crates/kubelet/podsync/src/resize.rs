@@ -63,7 +63,7 @@ impl Allocation {
     }
 
     /// Returns the allocation of a pod without a checkpoint: the resources in its status, or else those in its spec.
-    pub fn reported(pod: &Pod) -> Allocation {
+    pub fn from_status_or_spec(pod: &Pod) -> Allocation {
         let lists =
             || pod.status.iter().flat_map(|reported| [&reported.container_statuses, &reported.init_container_statuses]);
         let actual = |spec: &Spec| {
@@ -317,10 +317,10 @@ mod tests {
     #[test]
     fn the_allocation_defaults_to_the_reported_resources() {
         let mut waiting = pod(&cpu("1900m"), "NotRequired");
-        assert_eq!(Allocation::reported(&waiting), Allocation::of(&waiting), "a pod that has just come");
+        assert_eq!(Allocation::from_status_or_spec(&waiting), Allocation::of(&waiting), "a pod that has just come");
         let reported = json!({"name": "c", "image": "", "imageID": "", "ready": false, "restartCount": 0, "resources": cpu("100m")});
         waiting.status = serde_json::from_value(json!({"containerStatuses": [reported]})).expect("a status");
-        assert_eq!(pod_request_milli(&Allocation::reported(&waiting).apply_to(waiting), "cpu"), 100);
+        assert_eq!(pod_request_milli(&Allocation::from_status_or_spec(&waiting).apply_to(waiting), "cpu"), 100);
     }
 
     #[test]

@@ -63,7 +63,7 @@ pub fn container_limits(container: &Container) -> Limits {
 }
 
 /// Returns the pod-level request and limit of a resource (KEP-2837).
-fn pod_level<'a>(pod: &'a Pod, name: &str) -> (Option<&'a Quantity>, Option<&'a Quantity>) {
+fn pod_level_resource<'a>(pod: &'a Pod, name: &str) -> (Option<&'a Quantity>, Option<&'a Quantity>) {
     let requirements = pod.spec.as_ref().and_then(|s| s.resources.as_ref());
     let requirements = requirements.filter(|_| matches!(name, "cpu" | "memory") || name.starts_with(HUGE_PAGES));
     let of = |list: Option<&'a BTreeMap<String, Quantity>>| quantity::get(list, name);
@@ -107,7 +107,7 @@ fn overhead(pod: &Pod, name: &str) -> i64 {
 /// Returns the pod's effective request, as the scheduler counts it, in thousandths of the resource's unit.
 pub fn pod_request_milli(pod: &Pod, name: &str) -> i64 {
     let containers = || peak_of_containers(pod, |c| request_milli(c, name));
-    pod_level(pod, name).0.map_or_else(containers, quantity::milli).saturating_add(overhead(pod, name))
+    pod_level_resource(pod, name).0.map_or_else(containers, quantity::milli).saturating_add(overhead(pod, name))
 }
 
 /// Returns the sum of the pods' requests. It saturates, because a pod can request any amount.
@@ -122,7 +122,7 @@ pub(crate) fn allocated_resources(pod: &Pod) -> Option<BTreeMap<String, Quantity
         "cpu" => quantity::from_milli(sum(name)),
         _ => Quantity(quantity::format_binary(sum(name) / 1000)),
     };
-    let of = |name: &str| pod_level(pod, name).0.cloned().or_else(|| (sum(name) > 0).then(|| summed(name)));
+    let of = |name: &str| pod_level_resource(pod, name).0.cloned().or_else(|| (sum(name) > 0).then(|| summed(name)));
     let of_each = init_containers(pod).iter().chain(containers(pod)).flat_map(|c| &c.resources);
     let lists = of_each.chain(&pod.spec.as_ref()?.resources).flat_map(|r| r.requests.iter().chain(&r.limits));
     let names = BTreeSet::from_iter(lists.flat_map(BTreeMap::keys));
@@ -133,7 +133,7 @@ pub(crate) fn allocated_resources(pod: &Pod) -> Option<BTreeMap<String, Quantity
 /// Returns the pod-level limit, or else the total of the containers' limits if all of them have one.
 pub(crate) fn pod_limit_milli(pod: &Pod, name: &str) -> i64 {
     let of = |c: &Container| limit(c, name).map_or(0, quantity::milli);
-    let own = pod_level(pod, name).1.map(quantity::milli).filter(|limit| *limit > 0);
+    let own = pod_level_resource(pod, name).1.map(quantity::milli).filter(|limit| *limit > 0);
     match own {
         Some(limit) => limit.saturating_add(overhead(pod, name)),
         None if containers(pod).iter().chain(init_containers(pod)).any(|c| of(c) == 0) => 0,
@@ -161,7 +161,7 @@ pub fn pod_limits(pod: &Pod) -> Limits {
 pub fn sandbox_limits(pod: &Pod) -> Limits {
     let total = |name: &str| {
         let sum = || peak_of_containers(pod, |container| limit(container, name).map_or(0, quantity::milli));
-        pod_level(pod, name).1.map_or_else(sum, quantity::milli)
+        pod_level_resource(pod, name).1.map_or_else(sum, quantity::milli)
     };
     limits_from_milli(pod_request_milli(pod, "cpu") - overhead(pod, "cpu"), total("cpu"), total("memory"))
 }
@@ -199,7 +199,7 @@ pub(crate) fn memory_request(container: &Container) -> i64 {
 
 /// Returns each container's equal share of the pod-level memory request that no container requests itself.
 fn pod_level_memory_share(pod: &Pod) -> i64 {
-    let Some(all) = pod_level(pod, "memory").0.map(quantity::value) else { return 0 };
+    let Some(all) = pod_level_resource(pod, "memory").0.map(quantity::value) else { return 0 };
     let count = containers(pod).len() + init_containers(pod).len();
     (all - peak_of_containers(pod, memory_request)).max(0) / i64::try_from(count).unwrap_or(1).max(1)
 }
@@ -242,7 +242,7 @@ pub fn effective_request(container: &Container, name: &str) -> Quantity {
 /// Returns the container's limit in bytes for each huge page size of the node, by the size's name in cgroups.
 pub fn huge_page_limits(pod: &Pod, container: &Container, capacity: &BTreeMap<String, Quantity>) -> Vec<(String, u64)> {
     let of = |name: &String| {
-        let bytes = limit(container, name).or(pod_level(pod, name).1).map_or(0, quantity::value);
+        let bytes = limit(container, name).or(pod_level_resource(pod, name).1).map_or(0, quantity::value);
         Some((name.strip_prefix(HUGE_PAGES)?.replace('i', "B"), bytes.unsigned_abs()))
     };
     capacity.keys().filter_map(of).collect()

@@ -53,7 +53,7 @@ pub(crate) fn may_restart_all(pod: &Pod) -> bool {
 
 /// Returns the restart round of a new instance: the time of the last [`RestartAll`], or the epoch before the first.
 /// `None` if the pod has no `RestartAllContainers` rule.
-pub(crate) fn round(pod: &Pod, runtime: &PodRuntime) -> Option<Timestamp> {
+pub(crate) fn last_restart_all_time(pod: &Pod, runtime: &PodRuntime) -> Option<Timestamp> {
     may_restart_all(pod).then(|| RestartAll::of(pod, runtime).map_or(Timestamp::UNIX_EPOCH, |restart| restart.at))
 }
 

@@ -42,7 +42,7 @@ pub fn describes_sandbox(status: &PodStatus, sandbox: &Sandbox) -> bool {
 }
 
 /// Whether the API has lost a sandbox that it once confirmed. `stored` must have been read after the confirmation.
-pub fn has_lost_report(stored: &Pod, sandbox: &Sandbox) -> bool {
+pub fn api_lost_sandbox(stored: &Pod, sandbox: &Sandbox) -> bool {
     calico_sandbox(stored) != Some(&sandbox.id)
         && !stored.status.as_ref().is_some_and(|it| describes_sandbox(it, sandbox))
 }
@@ -50,7 +50,7 @@ pub fn has_lost_report(stored: &Pod, sandbox: &Sandbox) -> bool {
 /// Whether the API has lost a sandbox of Calico's, which needs no confirmation. `stored` must have been read after the
 /// sandbox became ready.
 pub fn has_lost_calico_record(stored: &Pod, sandbox: &Sandbox, now: Timestamp) -> bool {
-    has_lost_report(stored, sandbox)
+    api_lost_sandbox(stored, sandbox)
         && (calico_sandbox(stored).is_some() || now.duration_since(sandbox.created_at) > CALICO_ANNOTATION_GRACE)
 }
 
@@ -87,7 +87,7 @@ mod tests {
     #[test]
     fn a_report_needs_the_address_and_a_later_time() {
         let created_at = at(0) + SignedDuration::from_millis(500);
-        let is_lost = |pod: Pod| has_lost_report(&pod, &Sandbox { created_at, ..sandbox("sb", true) });
+        let is_lost = |pod: Pod| api_lost_sandbox(&pod, &Sandbox { created_at, ..sandbox("sb", true) });
         assert!(!is_lost(stored("10.0.0.2", 0, -9, json!({}))));
         assert!(!is_lost(stored("10.0.0.2", -9, 3, json!({}))), "a kubelet restart can keep the condition's time");
         assert!(is_lost(stored("10.0.0.2", -9, -8, json!({}))), "an earlier sandbox had the same address");

@@ -116,7 +116,7 @@ impl PodRuntime {
     }
 
     /// Returns whether a container or sandbox has this ID.
-    pub fn has(&self, id: &str) -> bool {
+    pub fn contains_id(&self, id: &str) -> bool {
         self.containers.iter().any(|c| c.id == id) || self.sandboxes.iter().any(|s| s.id == id)
     }
 

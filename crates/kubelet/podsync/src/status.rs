@@ -10,7 +10,7 @@ use crate::actions::Plan;
 use crate::conditions;
 use crate::phase::{Phase, phase};
 use crate::plan::{
-    Input, Stage, awaiting_restart, has_failed_to_initialize, is_restarting_all, is_started, is_superseded,
+    PlanInput, PodLifecycle, awaiting_restart, has_failed_to_initialize, is_restarting_all, is_started, is_superseded,
     must_restart,
 };
 use crate::pod;
@@ -29,7 +29,7 @@ const SANDBOX_LOST: &str =
 
 /// Computes a pod's status. `host_ips` has the node's preferred IP family first. `runtime_name` comes from CRI's
 /// `Version` call, and is the scheme of container IDs.
-pub fn status(input: &Input, plan: &Plan, host_ips: &[String], runtime_name: &str) -> PodStatus {
+pub fn status(input: &PlanInput, plan: &Plan, host_ips: &[String], runtime_name: &str) -> PodStatus {
     let pod = input.pod;
     let mut old = pod.status.clone().unwrap_or_default();
     // The containers of a terminated pod may have been garbage collected, so its status is kept.
@@ -37,7 +37,7 @@ pub fn status(input: &Input, plan: &Plan, host_ips: &[String], runtime_name: &st
         return PodStatus { observed_generation: pod.metadata.generation, ..old };
     }
     let runtime = lost_containers::with_lost_instances(pod, input.runtime, &input.sync_state.last_instances, input.now);
-    let input = &Input { runtime: &runtime, ..*input };
+    let input = &PlanInput { runtime: &runtime, ..*input };
     let builder = StatusBuilder { input, plan, runtime_name };
     let init = builder.statuses(pod::init_containers(pod), old.init_container_statuses.as_deref());
     let mut main = builder.statuses(pod::containers(pod), old.container_statuses.as_deref());
@@ -52,11 +52,11 @@ pub fn status(input: &Input, plan: &Plan, host_ips: &[String], runtime_name: &st
     let mut ephemeral = builder.statuses(&pod::ephemeral_containers(pod), old.ephemeral_container_statuses.as_deref());
     ephemeral.iter_mut().for_each(|status| status.ready = false);
     // The exit codes of containers that `RestartAllContainers` restarts do not determine the pod's phase.
-    let container_phase = match matches!(input.stage, Stage::Run) && is_restarting_all(input) {
+    let container_phase = match matches!(input.stage, PodLifecycle::Run) && is_restarting_all(input) {
         true if has_failed_to_initialize(input) => Phase::Failed,
         true if old.phase.as_deref() == Some("Running") => Phase::Running,
         true => Phase::Pending,
-        false if matches!(input.stage, Stage::Run) && has_forced_restart(input) => Phase::Running,
+        false if matches!(input.stage, PodLifecycle::Run) && has_forced_restart(input) => Phase::Running,
         false => match phase(pod, &init, &main) {
             Phase::Running if is_initializing(input) => Phase::Pending,
             phase => phase,
@@ -82,8 +82,8 @@ pub fn status(input: &Input, plan: &Plan, host_ips: &[String], runtime_name: &st
     let sandbox_lost =
         (plan.finished && !container_phase.is_terminal()).then(|| Reason::new("SandboxLost", SANDBOX_LOST));
     let failed = match input.stage {
-        Stage::Terminate { failed, .. } => failed.as_ref(),
-        Stage::Run => sandbox_lost.as_ref(),
+        PodLifecycle::Terminate { failed, .. } => failed.as_ref(),
+        PodLifecycle::Run => sandbox_lost.as_ref(),
     };
     let phase = final_phase(pod, &old, failed, plan, container_phase, &main);
     let (ips, host_ips) = (one_per_family(&pod_ips(input, host_ips)), one_per_family(host_ips));
@@ -95,14 +95,14 @@ pub fn status(input: &Input, plan: &Plan, host_ips: &[String], runtime_name: &st
     conditions.extend(failed.and_then(|why| conditions::disruption_target(pod, why, input.now)));
     conditions.extend(conditions::resize_conditions(pod, input.sync_state, resizes, input.now));
     if let Some(restart_all) = RestartAll::of(pod, input.runtime) {
-        let is_restarting = matches!(input.stage, Stage::Run)
+        let is_restarting = matches!(input.stage, PodLifecycle::Run)
             && input.runtime.containers.iter().all(|instance| restart_all.supersedes(instance));
         conditions.push(conditions::all_containers_restarting(pod, is_restarting, input.now));
     }
     let init =
         init.into_iter().map(|now| final_init_status(pod, &now, &old).cloned().unwrap_or(now)).collect::<Vec<_>>();
     // A restart that was under way when the termination began can still create an instance.
-    if let Some(before) = old.container_statuses.as_deref().filter(|_| !matches!(input.stage, Stage::Run)) {
+    if let Some(before) = old.container_statuses.as_deref().filter(|_| !matches!(input.stage, PodLifecycle::Run)) {
         main = main.into_iter().map(|now| final_status(pod, &now, before).cloned().unwrap_or(now)).collect();
     }
     PodStatus {
@@ -128,7 +128,7 @@ pub fn status(input: &Input, plan: &Plan, host_ips: &[String], runtime_name: &st
 }
 
 /// Whether the init containers have yet to finish in the current sandbox. They run again in each, as after a reboot.
-fn is_initializing(input: &Input) -> bool {
+fn is_initializing(input: &PlanInput) -> bool {
     let Some(sandbox) = input.runtime.current_sandbox(pod::host_network(input.pod)) else { return false };
     let here = |spec: &Spec| input.runtime.latest_in(&sandbox.id, &spec.name);
     let is_done = |spec: &Spec| match here(spec) {
@@ -142,7 +142,7 @@ fn is_initializing(input: &Input) -> bool {
 }
 
 /// Returns whether a container with policy `Never` is restarted anyway, as after a change of its image.
-fn has_forced_restart(input: &Input) -> bool {
+fn has_forced_restart(input: &PlanInput) -> bool {
     let never = |spec: &&_| restart::policy(input.pod, spec) == pod::RestartPolicy::Never;
     let mut specs = pod::containers(input.pod).iter().filter(never);
     specs.any(|spec| input.runtime.latest(&spec.name).is_some_and(|latest| must_restart(input, spec, latest)))
@@ -223,7 +223,7 @@ pub fn one_per_family(ips: &[String]) -> Vec<String> {
     ips.first().into_iter().chain(other).cloned().collect()
 }
 
-fn pod_ips(input: &Input, host_ips: &[String]) -> Vec<String> {
+fn pod_ips(input: &PlanInput, host_ips: &[String]) -> Vec<String> {
     let host = pod::host_network(input.pod);
     match input.runtime.current_sandbox(host) {
         Some(_) if host => host_ips.to_vec(),
@@ -233,7 +233,7 @@ fn pod_ips(input: &Input, host_ips: &[String]) -> Vec<String> {
 }
 
 struct StatusBuilder<'a> {
-    input: &'a Input<'a>,
+    input: &'a PlanInput<'a>,
     plan: &'a Plan,
     runtime_name: &'a str,
 }
@@ -281,7 +281,7 @@ impl StatusBuilder<'_> {
 
     /// Returns the status of a container that was never created.
     fn without_instance(&self, spec: &Spec) -> ContainerStatus {
-        let is_terminating = matches!(self.input.stage, Stage::Terminate { .. });
+        let is_terminating = matches!(self.input.stage, PodLifecycle::Terminate { .. });
         let is_main = pod::containers(self.input.pod).iter().any(|main| main.name == spec.name);
         let state = if is_terminating && self.plan.finished && is_main && conditions::was_initialized(self.input.pod) {
             ContainerState { terminated: Some(lost_containers::unknown_termination()), ..ContainerState::default() }
@@ -363,7 +363,7 @@ impl StatusBuilder<'_> {
     /// cannot.
     fn may_restart(&self, spec: &Spec) -> bool {
         let mut regular = pod::init_and_regular_containers(self.input.pod);
-        matches!(self.input.stage, Stage::Run) && !self.plan.finished && regular.any(|of| of.name == spec.name)
+        matches!(self.input.stage, PodLifecycle::Run) && !self.plan.finished && regular.any(|of| of.name == spec.name)
     }
 
     fn restarts_with_all(&self, spec: &Spec, container: &Container) -> bool {

@@ -80,7 +80,7 @@ fn minimum_useful_usage(crossed: &CrossedThreshold, usages: impl Iterator<Item =
 
 /// Selects the pod to evict. Pods that exceed their request come first, then those of lower priority, then those that
 /// exceed it the most. Pods whose eviction cannot help are left out.
-pub fn choose<'a, P: AsRef<Pod>>(crossed: &CrossedThreshold, pods: &'a [(P, Usage)]) -> Option<&'a (P, Usage)> {
+pub fn select_victim<'a, P: AsRef<Pod>>(crossed: &CrossedThreshold, pods: &'a [(P, Usage)]) -> Option<&'a (P, Usage)> {
     let signal = crossed.signal;
     let rank = |(pod, usage): &(P, Usage)| {
         let pod = pod.as_ref();
@@ -99,7 +99,7 @@ pub fn choose<'a, P: AsRef<Pod>>(crossed: &CrossedThreshold, pods: &'a [(P, Usag
     evictable.filter(|one| freed(one) >= least).min_by_key(|one| rank(one))
 }
 
-pub(crate) fn bytes(amount: u64) -> String {
+pub(crate) fn format_bytes(amount: u64) -> String {
     quantity::format_binary(i64::try_from(amount).unwrap_or(i64::MAX))
 }
 
@@ -108,8 +108,8 @@ pub fn reason(crossed: &CrossedThreshold, pod: &Pod, usage: &Usage) -> Reason {
     let resource = crossed.signal.resource();
     let mut text = format!(
         "{LOW_RESOURCE_MESSAGE}: {resource}. Threshold quantity: {}, available: {}. ",
-        bytes(crossed.threshold),
-        bytes(crossed.available)
+        format_bytes(crossed.threshold),
+        format_bytes(crossed.available)
     );
     for container in pod::containers(pod) {
         // A container's usage includes that of its exited instances.
@@ -121,7 +121,7 @@ pub fn reason(crossed: &CrossedThreshold, pod: &Pod, usage: &Usage) -> Reason {
         };
         let requested = resources::explicit_request(container, resource).map_or(0, quantity::value);
         if i64::try_from(used).unwrap_or(i64::MAX) > requested {
-            let (name, used, requested) = (&container.name, bytes(used), bytes(requested.unsigned_abs()));
+            let (name, used, requested) = (&container.name, format_bytes(used), format_bytes(requested.unsigned_abs()));
             text += &format!(
                 "Container {name} was using {used}, request is {requested}, has larger consumption of {resource}. "
             );
@@ -156,7 +156,7 @@ mod tests {
     #[test]
     fn eviction_order() {
         let check = |pods: &[(Box<Pod>, Usage)], expected: Option<&str>| {
-            let found = choose(&crossed(Signal::MemoryAvailable, 100, 50), pods);
+            let found = select_victim(&crossed(Signal::MemoryAvailable, 100, 50), pods);
             assert_eq!(found.map(|(pod, _)| pod::name(pod)), expected);
         };
         let modest = || (pod("modest", "100", 0), uses(90));
@@ -191,7 +191,7 @@ mod tests {
         let with = |name: &str, disk, inodes| (pod(name, "0", 0), Usage { disk, inodes, ..Usage::default() });
         let pods = [with("large", 9000, 1), with("many", 1, 9000)];
         assert_eq!(
-            choose(&crossed(Signal::NodefsInodesFree, 5000, 0), &pods).map(|(pod, _)| pod::name(pod)),
+            select_victim(&crossed(Signal::NodefsInodesFree, 5000, 0), &pods).map(|(pod, _)| pod::name(pod)),
             Some("many")
         );
     }
@@ -203,7 +203,7 @@ mod tests {
             let with =
                 |(n, used): (i32, &u64)| (pod(&n.to_string(), "0", n), Usage { disk: used << 20, ..Usage::default() });
             let pods = Vec::from_iter((0..).zip(mebibytes).map(with));
-            let found = choose(&crossed(Signal::NodefsAvailable, 1000 << 20, available << 20), &pods);
+            let found = select_victim(&crossed(Signal::NodefsAvailable, 1000 << 20, available << 20), &pods);
             assert_eq!(found.map(|(pod, _)| pod::name(pod)), expected, "{available} {mebibytes:?}");
         };
         check(0, &[0, 5, 40], None);

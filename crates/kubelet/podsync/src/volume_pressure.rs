@@ -9,13 +9,13 @@ use k8s_openapi::api::core::v1::Pod;
 use crate::eviction::{Signal, SignalLevel, Thresholds};
 use crate::pod;
 use crate::reason::Reason;
-use crate::victim::{EVICTED, LOW_RESOURCE_MESSAGE, bytes, is_evictable};
+use crate::victim::{EVICTED, LOW_RESOURCE_MESSAGE, format_bytes, is_evictable};
 
-pub type Amounts = [u64; 2];
+pub type BytesAndInodes = [u64; 2];
 const BYTES: usize = 0;
 const INODES: usize = 1;
 /// The safety margin above the eviction threshold is a sixteenth of the file system's capacity, but at most this.
-const MAX_MARGIN: Amounts = [256 << 20, 16 << 10];
+const MAX_MARGIN: BytesAndInodes = [256 << 20, 16 << 10];
 
 /// The state of a file system's bytes or inodes.
 #[derive(Debug, Clone, Copy)]
@@ -50,14 +50,14 @@ pub struct Filesystem([ResourceState; 2]);
 #[derive(Debug, Clone, Copy, Default)]
 pub struct Measurement {
     pub requested: u64,
-    pub used: Amounts,
+    pub used: BytesAndInodes,
     /// The usage from which growth is counted. It is the usage before the file system ran low on space, or when pods
     /// were last evicted for another volume.
-    pub baseline: Amounts,
+    pub baseline: BytesAndInodes,
     /// The highest free space of the volume's file system since the baseline.
-    pub baseline_free: Amounts,
+    pub baseline_free: BytesAndInodes,
     /// The highest free space of the volume's file system since the measurement.
-    pub peak_free: Amounts,
+    pub peak_free: BytesAndInodes,
 }
 
 impl Measurement {
@@ -82,7 +82,7 @@ impl Filesystem {
         }))
     }
 
-    pub fn free(&self) -> Amounts {
+    pub fn free(&self) -> BytesAndInodes {
         self.0.map(|resource| resource.level.available)
     }
 
@@ -110,13 +110,13 @@ impl Filesystem {
     }
 
     /// Whether the file system is low on space, and free space has fallen enough from `before` to look for the cause.
-    pub fn is_filling(&self, before: Amounts) -> bool {
+    pub fn is_filling(&self, before: BytesAndInodes) -> bool {
         self.first_resource_below(ResourceState::low_watermark)
             .is_some_and(|kind| before[kind].saturating_sub(self.free()[kind]) > self.0[kind].min_growth() / 4)
     }
 
     /// Whether free space has fallen halfway from `before` to the low watermark. Measuring then keeps baselines recent.
-    pub fn is_nearing_low(&self, before: Amounts) -> bool {
+    pub fn is_nearing_low(&self, before: BytesAndInodes) -> bool {
         let spare = |resource: ResourceState| {
             resource.level.available.saturating_sub(resource.low_watermark()).max(resource.min_growth())
         };
@@ -125,7 +125,7 @@ impl Filesystem {
     }
 
     /// Returns the usage beyond a volume's request. The request allows the same share of the inodes as of the bytes.
-    fn excess(&self, kind: usize, requested: u64, used: Amounts) -> u64 {
+    fn usage_over_request(&self, kind: usize, requested: u64, used: BytesAndInodes) -> u64 {
         let [all, all_bytes] = [kind, BYTES].map(|kind| u128::from(self.0[kind].level.capacity));
         let allowed = (u128::from(requested) * all).checked_div(all_bytes).and_then(|it| u64::try_from(it).ok());
         used[kind].saturating_sub(allowed.unwrap_or(u64::MAX))
@@ -135,7 +135,7 @@ impl Filesystem {
     /// help. A volume within its request is exempt while it uses less than the file system has available.
     fn evictable_excess(&self, volume: &Measurement) -> Option<u64> {
         let kind = self.first_resource_below(ResourceState::low_watermark)?;
-        let excess = self.excess(kind, volume.requested, volume.used);
+        let excess = self.usage_over_request(kind, volume.requested, volume.used);
         let is_large = excess > 0 || volume.used[kind] >= self.free()[kind];
         (is_large && volume.growth(kind) >= self.0[kind].min_growth()).then_some(excess)
     }
@@ -148,7 +148,7 @@ impl Filesystem {
 
     /// Returns the index of the volume to stop: the growing one that is furthest over its request, unless the one that
     /// grows fastest is within its request and volumes cause the shortage.
-    pub fn choose(&self, evictable: &[Measurement]) -> Option<usize> {
+    pub fn select_volume_to_stop(&self, evictable: &[Measurement]) -> Option<usize> {
         let kind = self.first_resource_below(ResourceState::low_watermark)?;
         let volumes = evictable.iter().enumerate();
         let (fastest, volume) = volumes.clone().max_by_key(|(_, volume)| volume.growth(kind))?;
@@ -161,9 +161,9 @@ impl Filesystem {
 
     /// Resets the baseline of a volume within its request if something else used most of the space. That use would
     /// otherwise keep the volume from being selected for its later growth.
-    pub fn reset_if_not_the_cause(&self, volume: &mut Measurement, evictable: &[Measurement]) {
+    pub fn reset_baseline_unless_cause(&self, volume: &mut Measurement, evictable: &[Measurement]) {
         if let Some(kind) = self.first_resource_below(ResourceState::low_watermark)
-            && self.excess(kind, volume.requested, volume.used) == 0
+            && self.usage_over_request(kind, volume.requested, volume.used) == 0
             && self.free_space_drop(kind, volume.baseline_free) >= self.0[kind].min_growth()
             && !self.is_filled_by(kind, evictable, volume)
         {
@@ -178,7 +178,7 @@ impl Filesystem {
         self.is_filling(volume.peak_free) && self.evictable_excess(&Measurement { used, ..*volume }).is_some()
     }
 
-    fn free_space_drop(&self, kind: usize, before: Amounts) -> u64 {
+    fn free_space_drop(&self, kind: usize, before: BytesAndInodes) -> u64 {
         before[kind].saturating_sub(self.free()[kind])
     }
 
@@ -187,13 +187,13 @@ impl Filesystem {
     pub fn record_measurement(
         &self,
         requested: u64,
-        used: Amounts,
+        used: BytesAndInodes,
         last: Option<&Measurement>,
-        free_before: Amounts,
+        free_before: BytesAndInodes,
     ) -> Measurement {
         let (baseline, baseline_free) = match (self.first_resource_below(ResourceState::low_watermark), last) {
             (Some(_), Some(last)) => (last.baseline, max_amounts(last.baseline_free, last.peak_free)),
-            (Some(kind), None) if self.excess(kind, requested, used) > 0 => (
+            (Some(kind), None) if self.usage_over_request(kind, requested, used) > 0 => (
                 [BYTES, INODES].map(|kind| used[kind].saturating_sub(self.free_space_drop(kind, free_before))),
                 free_before,
             ),
@@ -218,9 +218,9 @@ impl Filesystem {
     }
 
     /// Returns why a volume may not be mounted yet. `stopped_at` is the request that it had when it was stopped.
-    pub fn mount_refusal(&self, requested: u64, used: Amounts, stopped_at: Option<u64>) -> Option<String> {
+    pub fn mount_refusal(&self, requested: u64, used: BytesAndInodes, stopped_at: Option<u64>) -> Option<String> {
         let kind = self.first_resource_below(ResourceState::high_watermark)?;
-        let advice = if self.excess(kind, requested, used) > 0 {
+        let advice = if self.usage_over_request(kind, requested, used) > 0 {
             "raise the PVC's request, move the volume,"
         } else if stopped_at >= Some(requested) && used[kind] >= self.free()[kind] {
             "move the volume,"
@@ -229,24 +229,24 @@ impl Filesystem {
         };
         Some(format!(
             "the volume {}, and its disk is nearly full: {advice} or make {} available on that disk",
-            self.describe(kind, requested, used),
-            amount(kind, self.0[kind].high_watermark())
+            self.describe_usage(kind, requested, used),
+            format_amount(kind, self.0[kind].high_watermark())
         ))
     }
 
-    fn describe(&self, kind: usize, requested: u64, used: Amounts) -> String {
-        let shown = amount(kind, used[kind]);
-        match self.excess(kind, requested, used) {
+    fn describe_usage(&self, kind: usize, requested: u64, used: BytesAndInodes) -> String {
+        let shown = format_amount(kind, used[kind]);
+        match self.usage_over_request(kind, requested, used) {
             0 => format!("uses {shown} and kept growing"),
-            _ => format!("uses {shown}, too much for its request of {}", bytes(requested)),
+            _ => format!("uses {shown}, too much for its request of {}", format_bytes(requested)),
         }
     }
 
     /// Returns the reason for evicting the pods that write to a PVC.
-    pub fn reason(&self, claim: &str, volume: &Measurement) -> Reason {
+    pub fn eviction_reason(&self, claim: &str, volume: &Measurement) -> Reason {
         let kind = self.first_resource_below(ResourceState::low_watermark).unwrap_or(BYTES);
-        let (resource, available) = (["storage", "inodes"][kind], amount(kind, self.free()[kind]));
-        let usage = self.describe(kind, volume.requested, volume.used);
+        let (resource, available) = (["storage", "inodes"][kind], format_amount(kind, self.free()[kind]));
+        let usage = self.describe_usage(kind, volume.requested, volume.used);
         Reason::new(
             EVICTED,
             format!(
@@ -257,15 +257,15 @@ impl Filesystem {
 }
 
 /// Formats bytes or inodes for a message. Bytes are rounded up to whole MiB, which are easier to read.
-fn amount(kind: usize, amount: u64) -> String {
+fn format_amount(kind: usize, amount: u64) -> String {
     match kind {
-        BYTES if amount >> 20 > 0 => bytes(amount.next_multiple_of(1 << 20)),
-        BYTES => bytes(amount),
+        BYTES if amount >> 20 > 0 => format_bytes(amount.next_multiple_of(1 << 20)),
+        BYTES => format_bytes(amount),
         _ => format!("{amount} inodes"),
     }
 }
 
-pub fn max_amounts(one: Amounts, other: Amounts) -> Amounts {
+pub fn max_amounts(one: BytesAndInodes, other: BytesAndInodes) -> BytesAndInodes {
     [one[BYTES].max(other[BYTES]), one[INODES].max(other[INODES])]
 }
 
@@ -342,10 +342,10 @@ mod tests {
             ("the one over its request grows more", 280, vec![volume(200, 270), oversized(500, 550)], Some(0)),
             ("it is furthest over", 280, vec![volume(200, 300), volume(400, 420), oversized(500, 500)], Some(1)),
         ] {
-            assert_eq!(disk(free, 90_000).choose(&volumes), expected, "{why}");
+            assert_eq!(disk(free, 90_000).select_volume_to_stop(&volumes), expected, "{why}");
         }
         let files = Measurement { used: [MI, 87_000], ..oversized(1, 1) };
-        assert_eq!(disk(900, 3_000).choose(&[files]), Some(0));
+        assert_eq!(disk(900, 3_000).select_volume_to_stop(&[files]), Some(0));
     }
 
     #[test]
@@ -355,8 +355,8 @@ mod tests {
             let disk = disk(free, 90_000);
             last = disk.record_measurement(last.requested, [used * MI, 1], Some(&last), [0; 2]);
             let evictable = [last];
-            assert_eq!(disk.choose(&evictable), expected, "{free}");
-            disk.reset_if_not_the_cause(&mut last, &evictable);
+            assert_eq!(disk.select_volume_to_stop(&evictable), expected, "{free}");
+            disk.reset_baseline_unless_cause(&mut last, &evictable);
         }
     }
 

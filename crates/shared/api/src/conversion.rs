@@ -16,7 +16,7 @@ pub struct Conversion {
 }
 
 /// Converts a resource between `resource.k8s.io/v1beta2` and v1, which differ only in `apiVersion`.
-pub(crate) fn beta_devices(plural: &'static str) -> Conversion {
+pub(crate) fn dra_beta_conversion(plural: &'static str) -> Conversion {
     Conversion {
         storage: ("resource.k8s.io", "v1", plural),
         from_storage: |object| renamed(object, "resource.k8s.io/v1beta2", std::iter::empty()),
@@ -25,12 +25,16 @@ pub(crate) fn beta_devices(plural: &'static str) -> Conversion {
 }
 
 /// Converts a kind that became stable in 1.37 between its beta version and v1.
-pub(crate) fn promoted(group: &'static str, plural: &'static str) -> Conversion {
-    fn beta(object: Value) -> Value {
+pub(crate) fn beta_to_v1_conversion(group: &'static str, plural: &'static str) -> Conversion {
+    fn to_beta(object: Value) -> Value {
         let version = if object["kind"] == "DeviceTaintRule" { "v1beta2" } else { "v1beta1" };
         with_version(object, version)
     }
-    Conversion { storage: (group, "v1", plural), from_storage: beta, to_storage: |object| with_version(object, "v1") }
+    Conversion {
+        storage: (group, "v1", plural),
+        from_storage: to_beta,
+        to_storage: |object| with_version(object, "v1"),
+    }
 }
 
 fn with_version(object: Value, version: &str) -> Value {

@@ -16,13 +16,13 @@ pub const MAX_CONSUMERS: usize = 256;
 pub const MAX_DEVICES: usize = 32;
 
 /// Returns `spec.devices` of a ResourceClaim.
-pub fn requested(claim: &ResourceClaim) -> Option<&DeviceClaim> {
+pub fn device_claim(claim: &ResourceClaim) -> Option<&DeviceClaim> {
     claim.spec.as_ref()?.devices.as_ref()
 }
 
 /// Returns `spec.devices.requests` of a ResourceClaim.
 pub fn requests(claim: &ResourceClaim) -> &[DeviceRequest] {
-    requested(claim).and_then(|devices| devices.requests.as_deref()).unwrap_or_default()
+    device_claim(claim).and_then(|devices| devices.requests.as_deref()).unwrap_or_default()
 }
 
 /// The ResourceClaim that an entry of a pod's `resourceClaims` refers to.

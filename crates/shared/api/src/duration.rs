@@ -4,7 +4,7 @@ use jiff::{SignedDuration, Timestamp};
 
 /// Formats a duration in at most two units. A negative duration of up to two seconds is clock skew and counts as zero;
 /// a larger one is `<invalid>`.
-pub fn human(duration: SignedDuration) -> String {
+pub fn format_age(duration: SignedDuration) -> String {
     let seconds = duration.as_secs();
     let (minutes, hours) = (seconds / 60, seconds / 3600);
     let (days, years) = (hours / 24, hours / 24 / 365);
@@ -23,8 +23,8 @@ pub fn human(duration: SignedDuration) -> String {
     }
 }
 
-pub fn since(then: Timestamp, now: Timestamp) -> String {
-    human(now.duration_since(then))
+pub fn age_since(then: Timestamp, now: Timestamp) -> String {
+    format_age(now.duration_since(then))
 }
 
 fn two_units(big: i64, big_unit: &str, small: i64, small_unit: &str) -> String {
@@ -42,7 +42,7 @@ mod tests {
 
     #[test]
     fn every_unit_and_its_borders() {
-        let check = |seconds, expected: &str| assert_eq!(human(SignedDuration::from_secs(seconds)), expected);
+        let check = |seconds, expected: &str| assert_eq!(format_age(SignedDuration::from_secs(seconds)), expected);
         check(-2, "<invalid>");
         check(-1, "0s");
         check(0, "0s");

@@ -13,7 +13,7 @@ pub const ANNOTATION: &str = "resource.kubernetes.io/extended-resource-claim";
 /// This prefix and the name of a DeviceClass form the resource name that every class serves implicitly.
 pub const IMPLICIT: &str = "deviceclass.resource.kubernetes.io/";
 /// The maximum length of the pod's name within the name of its ResourceClaim.
-const MAX_PREFIX: usize = 200;
+const MAX_POD_NAME_LENGTH: usize = 200;
 
 /// Returns the name of the DeviceClass that serves a resource. If several do, the newest wins, and then the first by
 /// name.
@@ -32,7 +32,7 @@ pub fn class_of<'a>(resource: &str, classes: impl Iterator<Item = &'a DeviceClas
 /// one.
 pub fn claim_name(pod: &str, uid: &str) -> String {
     let seed = uid.bytes().fold(0u64, |seed, byte| seed.wrapping_mul(131).wrapping_add(byte.into()));
-    let prefix = pod.get(..MAX_PREFIX).unwrap_or(pod).trim_end_matches('.');
+    let prefix = pod.get(..MAX_POD_NAME_LENGTH).unwrap_or(pod).trim_end_matches('.');
     format!("{prefix}-extended-resources-{}", names::random_suffix(5, seed))
 }
 

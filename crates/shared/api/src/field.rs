@@ -9,14 +9,14 @@ use serde_json::Value;
 
 /// The length limit of a path or value in an error. Every error repeats them, so a small request could otherwise cause
 /// a huge response. No valid key of a built-in kind is this long.
-const MAX_TEXT: usize = 512;
+const MAX_TEXT_BYTES: usize = 512;
 /// Errors beyond this count are shortened.
-const MAX_FULL_ERRORS: usize = 16;
+const MAX_DETAILED_ERRORS: usize = 16;
 /// Errors beyond this count are dropped.
 const MAX_ERRORS: usize = 1000;
 
 pub fn shortened(text: &str) -> &str {
-    &text[..text.floor_char_boundary(MAX_TEXT)]
+    &text[..text.floor_char_boundary(MAX_TEXT_BYTES)]
 }
 
 /// A path such as `spec.containers[0].ports[name=http]`.
@@ -116,63 +116,63 @@ pub struct Error {
 
 impl Error {
     pub fn required(path: &Path, detail: &str) -> Self {
-        Self::plain(Kind::Required, path, detail)
+        Self::without_value(Kind::Required, path, detail)
     }
 
     pub fn forbidden(path: &Path, detail: &str) -> Self {
-        Self::plain(Kind::Forbidden, path, detail)
+        Self::without_value(Kind::Forbidden, path, detail)
     }
 
     pub fn internal(path: &Path, detail: &str) -> Self {
-        Self::plain(Kind::Internal, path, detail)
+        Self::without_value(Kind::Internal, path, detail)
     }
 
     pub fn invalid(path: &Path, value: impl Into<Value>, detail: &str) -> Self {
-        Self::valued(Kind::Invalid, path, &value.into(), detail)
+        Self::with_value(Kind::Invalid, path, &value.into(), detail)
     }
 
     pub fn type_invalid(path: &Path, value: impl Into<Value>, detail: &str) -> Self {
-        Self::valued(Kind::TypeInvalid, path, &value.into(), detail)
+        Self::with_value(Kind::TypeInvalid, path, &value.into(), detail)
     }
 
     pub fn duplicate(path: &Path, value: impl Into<Value>) -> Self {
-        Self::valued(Kind::Duplicate, path, &value.into(), "")
+        Self::with_value(Kind::Duplicate, path, &value.into(), "")
     }
 
     pub fn not_found(path: &Path, value: impl Into<Value>) -> Self {
-        Self::valued(Kind::NotFound, path, &value.into(), "")
+        Self::with_value(Kind::NotFound, path, &value.into(), "")
     }
 
     /// Like `not_found`, with a detail that says where the value was looked up.
     pub fn not_found_in(path: &Path, value: impl Into<Value>, detail: &str) -> Self {
-        Self::valued(Kind::NotFound, path, &value.into(), detail)
+        Self::with_value(Kind::NotFound, path, &value.into(), detail)
     }
 
     /// Like `invalid`, for a value that is already formatted as JSON.
-    pub fn invalid_shown(path: &Path, shown: &str, detail: &str) -> Self {
-        Self::shown(Kind::Invalid, path, shown, detail)
+    pub fn invalid_json(path: &Path, shown: &str, detail: &str) -> Self {
+        Self::with_json_value(Kind::Invalid, path, shown, detail)
     }
 
     /// Like `duplicate`, for a value that is already formatted as JSON.
-    pub fn duplicate_shown(path: &Path, shown: &str) -> Self {
-        Self::shown(Kind::Duplicate, path, shown, "")
+    pub fn duplicate_json(path: &Path, shown: &str) -> Self {
+        Self::with_json_value(Kind::Duplicate, path, shown, "")
     }
 
     /// Creates the error `Unsupported value: "x": supported values: "a", "b"`.
     pub fn not_supported(path: &Path, value: impl Into<Value>, supported: &[&str]) -> Self {
         let quoted: Vec<_> = supported.iter().map(|s| format!("{s:?}")).collect();
         let detail = if quoted.is_empty() { String::new() } else { format!("supported values: {}", quoted.join(", ")) };
-        Self::valued(Kind::NotSupported, path, &value.into(), &detail)
+        Self::with_value(Kind::NotSupported, path, &value.into(), &detail)
     }
 
     pub fn too_long(path: &Path, max: usize) -> Self {
         let unit = if max == 1 { "byte" } else { "bytes" };
-        Self::plain(Kind::TooLong, path, &format!("may not be more than {max} {unit}"))
+        Self::without_value(Kind::TooLong, path, &format!("may not be more than {max} {unit}"))
     }
 
     pub fn too_many(path: &Path, actual: usize, max: usize) -> Self {
         let unit = if max == 1 { "item" } else { "items" };
-        Self::valued(Kind::TooMany, path, &actual.into(), &format!("must have at most {max} {unit}"))
+        Self::with_value(Kind::TooMany, path, &actual.into(), &format!("must have at most {max} {unit}"))
     }
 
     /// The text without the path, as a cause's `message` carries it.
@@ -188,17 +188,17 @@ impl Error {
         }
     }
 
-    pub fn plain(kind: Kind, path: &Path, detail: &str) -> Self {
+    pub fn without_value(kind: Kind, path: &Path, detail: &str) -> Self {
         let body = if detail.is_empty() { kind.message().to_owned() } else { format!("{}: {detail}", kind.message()) };
         Self { kind, path: path.clone(), body }
     }
 
-    fn valued(kind: Kind, path: &Path, value: &Value, detail: &str) -> Self {
-        Self::shown(kind, path, &value.to_string(), detail)
+    fn with_value(kind: Kind, path: &Path, value: &Value, detail: &str) -> Self {
+        Self::with_json_value(kind, path, &value.to_string(), detail)
     }
 
     /// Creates an error about a value that is already formatted as JSON.
-    pub fn shown(kind: Kind, path: &Path, shown: &str, detail: &str) -> Self {
+    pub fn with_json_value(kind: Kind, path: &Path, shown: &str, detail: &str) -> Self {
         let mut body = format!("{}: {shown}", kind.message());
         if !detail.is_empty() {
             body.push_str(": ");
@@ -227,7 +227,7 @@ impl ErrorList {
         if self.is_full() {
             return;
         }
-        if self.0.len() >= MAX_FULL_ERRORS && error.body.len() > 4 * MAX_TEXT {
+        if self.0.len() >= MAX_DETAILED_ERRORS && error.body.len() > 4 * MAX_TEXT_BYTES {
             error.body = format!("{}...", shortened(&error.body));
         }
         self.0.push(error);

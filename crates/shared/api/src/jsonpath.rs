@@ -7,7 +7,7 @@ use std::collections::HashSet;
 use serde_json::Value;
 
 /// Limits the size of a union, because each member may scan a whole list.
-const MAX_UNION: usize = 64;
+const MAX_UNION_MEMBERS: usize = 64;
 
 #[derive(Clone, Debug, PartialEq)]
 pub struct JsonPath(Vec<Step>);
@@ -78,7 +78,7 @@ impl std::str::FromStr for JsonPath {
 impl JsonPath {
     /// Returns all matches, in order.
     pub fn find<'a>(&self, root: &'a Value) -> Vec<&'a Value> {
-        self.0.iter().fold(vec![root], |found, step| found.into_iter().flat_map(|value| step.follow(value)).collect())
+        self.0.iter().fold(vec![root], |found, step| found.into_iter().flat_map(|value| step.select(value)).collect())
     }
 
     pub fn first<'a>(&self, root: &'a Value) -> Option<&'a Value> {
@@ -98,7 +98,7 @@ impl JsonPath {
 }
 
 impl Step {
-    fn follow<'a>(&self, value: &'a Value) -> Vec<&'a Value> {
+    fn select<'a>(&self, value: &'a Value) -> Vec<&'a Value> {
         let items = value.as_array().map_or(&[][..], Vec::as_slice);
         match self {
             Self::Field(name) => value.get(name).into_iter().collect(),
@@ -114,7 +114,7 @@ impl Step {
                 items.get(place(*from)..place(*to)).unwrap_or_default().iter().collect()
             }
             Self::Descendants => {
-                let below = Self::All.follow(value).into_iter().flat_map(|inner| self.follow(inner));
+                let below = Self::All.select(value).into_iter().flat_map(|inner| self.select(inner));
                 std::iter::once(value).chain(below).collect()
             }
             Self::All => match value {
@@ -123,7 +123,7 @@ impl Step {
             },
             Self::Union(members) => {
                 let mut seen = HashSet::new();
-                let found = members.iter().flat_map(|member| member.follow(value));
+                let found = members.iter().flat_map(|member| member.select(value));
                 found.filter(|one| seen.insert(std::ptr::from_ref::<Value>(one))).collect()
             }
             Self::Where(condition) => items.iter().filter(|item| condition.holds(item)).collect(),
@@ -171,11 +171,11 @@ fn parse(mut rest: &str, is_outer: bool) -> Result<(JsonPath, &str), BadPath> {
                 rest = after;
                 continue;
             }
-            (step, rest) = field(after)?;
+            (step, rest) = parse_field(after)?;
         } else if rest.starts_with("[?(") && !is_outer {
             return Err(BadPath(rest.to_owned()));
         } else if let Some(after) = rest.strip_prefix('[') {
-            (step, rest) = bracket(after)?;
+            (step, rest) = parse_bracket(after)?;
         } else {
             return Ok((JsonPath(steps), rest));
         }
@@ -184,7 +184,7 @@ fn parse(mut rest: &str, is_outer: bool) -> Result<(JsonPath, &str), BadPath> {
 }
 
 /// Parses a field name. A backslash escapes the next character.
-fn field(text: &str) -> Result<(Step, &str), BadPath> {
+fn parse_field(text: &str) -> Result<(Step, &str), BadPath> {
     let (mut name, mut letters) = (String::new(), text.char_indices());
     let mut end = text.len();
     while let Some((at, letter)) = letters.next() {
@@ -205,16 +205,16 @@ fn field(text: &str) -> Result<(Step, &str), BadPath> {
 }
 
 /// Parses a bracket expression. `text` starts after the opening bracket.
-fn bracket(text: &str) -> Result<(Step, &str), BadPath> {
+fn parse_bracket(text: &str) -> Result<(Step, &str), BadPath> {
     let bad = || BadPath(text.to_owned());
     if let Some(filter) = text.strip_prefix("?(") {
-        let (condition, rest) = condition(filter)?;
+        let (condition, rest) = parse_condition(filter)?;
         let rest = rest.trim_start().strip_prefix(')').ok_or_else(bad)?;
         return Ok((Step::Where(condition), rest.trim_start().strip_prefix(']').ok_or_else(bad)?));
     }
     let (mut members, mut rest) = (Vec::new(), text);
-    while members.len() < MAX_UNION {
-        let (step, after) = member(rest.trim_start())?;
+    while members.len() < MAX_UNION_MEMBERS {
+        let (step, after) = parse_member(rest.trim_start())?;
         members.push(step);
         if let Some(after) = after.trim_start().strip_prefix(']') {
             return Ok((if members.len() == 1 { members.remove(0) } else { Step::Union(members) }, after));
@@ -225,10 +225,10 @@ fn bracket(text: &str) -> Result<(Step, &str), BadPath> {
 }
 
 /// Parses a quoted name, an index, a slice or `*`, and returns the remaining text too.
-fn member(text: &str) -> Result<(Step, &str), BadPath> {
+fn parse_member(text: &str) -> Result<(Step, &str), BadPath> {
     let bad = || BadPath(text.to_owned());
     if text.starts_with(['\'', '"']) {
-        return quoted(text).map(|(name, rest)| (Step::Field(name), rest));
+        return parse_quoted(text).map(|(name, rest)| (Step::Field(name), rest));
     }
     let (inner, rest) = text.split_at(text.find([',', ']']).ok_or_else(bad)?);
     let number = |text: &str, absent: i64| if text.is_empty() { Ok(absent) } else { text.parse().map_err(|_| bad()) };
@@ -240,22 +240,22 @@ fn member(text: &str) -> Result<(Step, &str), BadPath> {
     Ok((step, rest))
 }
 
-fn condition(text: &str) -> Result<(Condition, &str), BadPath> {
+fn parse_condition(text: &str) -> Result<(Condition, &str), BadPath> {
     let text = text.trim_start();
-    let path = relative(text).ok_or_else(|| BadPath(text.to_owned()))?;
+    let path = strip_at_sign(text).ok_or_else(|| BadPath(text.to_owned()))?;
     let (path, rest) = parse(path, false)?;
     let rest = rest.trim_start();
     let found = OPERATORS.iter().find_map(|(sign, operator)| Some((*operator, rest.strip_prefix(sign)?)));
     let Some((operator, rest)) = found else { return Ok((Condition { path, compared: None }, rest)) };
-    let (operand, rest) = operand(rest.trim_start())?;
+    let (operand, rest) = parse_operand(rest.trim_start())?;
     Ok((Condition { path, compared: Some((operator, operand)) }, rest))
 }
 
-fn operand(text: &str) -> Result<(Operand, &str), BadPath> {
+fn parse_operand(text: &str) -> Result<(Operand, &str), BadPath> {
     if text.starts_with(['\'', '"']) {
-        return quoted(text).map(|(value, rest)| (Operand::Literal(value.into()), rest));
+        return parse_quoted(text).map(|(value, rest)| (Operand::Literal(value.into()), rest));
     }
-    if let Some(path) = relative(text) {
+    if let Some(path) = strip_at_sign(text) {
         return parse(path, false).map(|(path, rest)| (Operand::Path(path), rest));
     }
     let end = text.find(')').ok_or_else(|| BadPath(text.to_owned()))?;
@@ -264,12 +264,12 @@ fn operand(text: &str) -> Result<(Operand, &str), BadPath> {
 }
 
 /// Strips the optional `@` from a path inside a filter.
-fn relative(text: &str) -> Option<&str> {
+fn strip_at_sign(text: &str) -> Option<&str> {
     text.strip_prefix('@').or(text.starts_with('.').then_some(text))
 }
 
 /// Parses a string in single or double quotes, and returns the remaining text too.
-fn quoted(text: &str) -> Result<(String, &str), BadPath> {
+fn parse_quoted(text: &str) -> Result<(String, &str), BadPath> {
     let mut letters = text.char_indices();
     let quote = letters.next().map(|(_, quote)| quote);
     let mut value = String::new();

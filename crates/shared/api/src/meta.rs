@@ -8,7 +8,7 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::{ObjectMeta, OwnerReference}
 use serde_json::{Map, Value};
 
 /// The Unix time of the start of year 0. RFC 3339 cannot express earlier times, so no client could parse them.
-pub const FIRST_SECOND: i64 = -62_167_219_200;
+pub const MIN_RFC3339_SECOND: i64 = -62_167_219_200;
 
 /// A string field of `metadata`, empty when absent.
 pub fn text<'a>(object: &'a Value, field: &str) -> &'a str {
@@ -80,7 +80,7 @@ pub fn controller(object: &Value) -> Option<&Value> {
 }
 
 /// Copies a top-level field from one object to another, or removes it if the source lacks it.
-pub fn copy(to: &mut Value, from: &Value, member: &str) {
+pub fn copy_field(to: &mut Value, from: &Value, member: &str) {
     match from.get(member) {
         Some(value) => as_object(to).insert(member.to_owned(), value.clone()),
         None => as_object(to).remove(member),
@@ -90,7 +90,7 @@ pub fn copy(to: &mut Value, from: &Value, member: &str) {
 /// Returns `metadata`, and creates it if it is absent.
 pub fn metadata_mut(object: &mut Value) -> &mut Map<String, Value> {
     let root = as_object(object);
-    as_object(root.entry("metadata").or_insert_with(empty))
+    as_object(root.entry("metadata").or_insert_with(empty_object))
 }
 
 /// Sets a string field of `metadata`; an empty value removes it.
@@ -121,9 +121,9 @@ pub fn time(text: &str) -> Option<Timestamp> {
     text.parse().ok()
 }
 
-/// Like [`parse_time`], but also accepts the last day of 9999, which people use for "never" and which exceeds
+/// Like [`time`], but also accepts the last day of 9999, which people use for "never" and which exceeds
 /// `Timestamp::MAX`. As in Go, any number of fractional digits is allowed.
-pub fn deadline(text: &str) -> Option<Timestamp> {
+pub fn parse_deadline(text: &str) -> Option<Timestamp> {
     let (whole, rest) = text.split_once('.').unwrap_or((text, ""));
     let digits = rest.bytes().take_while(u8::is_ascii_digit).count();
     let text = &if digits > 9 { format!("{whole}.{}{}", &rest[..9], &rest[digits..]) } else { text.to_owned() };
@@ -135,14 +135,14 @@ fn string_map(value: Option<&Value>) -> BTreeMap<String, String> {
     entries.filter_map(|(k, v)| Some((k.clone(), v.as_str()?.to_owned()))).collect()
 }
 
-fn empty() -> Value {
+fn empty_object() -> Value {
     Value::Object(Map::new())
 }
 
 /// Returns the value as an object. Any other value is first replaced by an empty object.
 pub(crate) fn as_object(value: &mut Value) -> &mut Map<String, Value> {
     if !value.is_object() {
-        *value = empty();
+        *value = empty_object();
     }
     value.as_object_mut().expect("made an object just above")
 }
@@ -197,17 +197,17 @@ impl Meta for ObjectMeta {
 }
 
 /// Rewrites numbers such as `1.0` as `1`, as Go does, because clients cannot decode `1.0` into an integer field.
-pub fn whole_numbers(value: &mut Value) {
+pub fn normalize_whole_floats(value: &mut Value) {
     /// Above 2^53, an `f64` cannot represent every integer.
-    const EXACT: f64 = 9_007_199_254_740_992.0;
+    const MAX_EXACT_INTEGER: f64 = 9_007_199_254_740_992.0;
     match value {
         Value::Number(number) if number.is_f64() => {
-            if let Some(whole) = number.as_f64().filter(|n| n.fract() == 0.0 && n.abs() <= EXACT) {
+            if let Some(whole) = number.as_f64().filter(|n| n.fract() == 0.0 && n.abs() <= MAX_EXACT_INTEGER) {
                 *value = (whole as i64).into();
             }
         }
-        Value::Array(items) => items.iter_mut().for_each(whole_numbers),
-        Value::Object(members) => members.values_mut().for_each(whole_numbers),
+        Value::Array(items) => items.iter_mut().for_each(normalize_whole_floats),
+        Value::Object(members) => members.values_mut().for_each(normalize_whole_floats),
         _ => {}
     }
 }
@@ -220,7 +220,7 @@ mod tests {
 
     #[test]
     fn a_deadline_may_be_more_exact_than_a_clock() {
-        assert_eq!(deadline("2030-01-01T00:00:00.1234567891+01:00"), time("2029-12-31T23:00:00.123456789Z"));
+        assert_eq!(parse_deadline("2030-01-01T00:00:00.1234567891+01:00"), time("2029-12-31T23:00:00.123456789Z"));
     }
 
     #[test]

@@ -27,7 +27,7 @@ use serde_json::{Map, Value};
 
 use crate::meta;
 use crate::selector::Selector;
-use crate::table::{Cell, CellMaker, Cells, Column, Line, Printer, Resource};
+use crate::table::{Cell, CellMaker, CellSource, Column, EncodedCells, Printer, Resource};
 
 const NONE: &str = "<none>";
 const UNKNOWN: &str = "<unknown>";
@@ -43,7 +43,7 @@ const AGE_DESCRIPTION: &str = "CreationTimestamp is a timestamp representing the
     is represented in RFC3339 form and is in UTC.\n\nPopulated by the system. Read-only. Null for lists. More info: \
     https://git.k8s.io/community/contributors/devel/sig-architecture/api-conventions.md#metadata";
 
-impl Cells {
+impl CellSource {
     pub fn of(&self, object: &Value) -> Vec<Cell> {
         match self {
             Self::Builtin(cells) => cells(object),
@@ -58,8 +58,8 @@ impl Resource {
         self.printer.as_ref().map_or_else(default_columns, |p| p.columns.clone())
     }
 
-    pub fn line(&self, object: &Value) -> Line {
-        Line::new(&match &self.printer {
+    pub fn table_line(&self, object: &Value) -> EncodedCells {
+        EncodedCells::new(&match &self.printer {
             Some(printer) => printer.cells.of(object),
             None => default_cells(object),
         })
@@ -78,7 +78,7 @@ fn default_cells(object: &Value) -> Vec<Cell> {
 /// Returns a printer with the Name column, followed by `columns`.
 fn printer(columns: Vec<Column>, cells: CellMaker) -> Printer {
     let columns = std::iter::once(name_column()).chain(columns).collect();
-    Printer { columns, cells: Cells::Builtin(cells) }
+    Printer { columns, cells: CellSource::Builtin(cells) }
 }
 
 /// Returns the printer of a kind that shows only its name and age.
@@ -91,7 +91,7 @@ fn column(name: &'static str, kind: &'static str, description: &'static str) -> 
 }
 
 /// Returns a column that is shown only with `-o wide`.
-fn wide(name: &'static str, kind: &'static str, description: &'static str) -> Column {
+fn wide_column(name: &'static str, kind: &'static str, description: &'static str) -> Column {
     Column { priority: 1, ..column(name, kind, description) }
 }
 
@@ -104,11 +104,11 @@ fn age_column() -> Column {
 }
 
 fn age(object: &Value) -> Cell {
-    since(meta::text(object, "creationTimestamp"))
+    age_cell(meta::text(object, "creationTimestamp"))
 }
 
 /// Returns the age of an RFC 3339 time, or `<unknown>` if it is empty or invalid.
-fn since(time: &str) -> Cell {
+fn age_cell(time: &str) -> Cell {
     meta::time(time).map_or_else(|| UNKNOWN.into(), Cell::Age)
 }
 
@@ -136,7 +136,7 @@ fn map<'a>(object: &'a Value, pointer: &str) -> Option<&'a Map<String, Value>> {
     object.pointer(pointer).and_then(Value::as_object)
 }
 
-fn size(object: &Value, pointer: &str) -> usize {
+fn map_len(object: &Value, pointer: &str) -> usize {
     map(object, pointer).map_or(0, Map::len)
 }
 
@@ -179,16 +179,16 @@ fn containers(object: &Value, pod_spec: &str) -> [Cell; 2] {
 }
 
 /// Appends the columns for [`containers`].
-fn with_template(mut columns: Vec<Column>) -> Vec<Column> {
-    columns.push(wide("Containers", "string", "Names of each container in the template."));
-    columns.push(wide("Images", "string", "Images referenced by each container in the template."));
+fn with_container_columns(mut columns: Vec<Column>) -> Vec<Column> {
+    columns.push(wide_column("Containers", "string", "Names of each container in the template."));
+    columns.push(wide_column("Images", "string", "Images referenced by each container in the template."));
     columns
 }
 
 /// Appends the columns for [`containers`] and for the selector.
 fn with_selector(columns: Vec<Column>) -> Vec<Column> {
-    let mut columns = with_template(columns);
-    columns.push(wide("Selector", "string", "The label query over pods that should match."));
+    let mut columns = with_container_columns(columns);
+    columns.push(wide_column("Selector", "string", "The label query over pods that should match."));
     columns
 }
 

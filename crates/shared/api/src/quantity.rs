@@ -161,7 +161,7 @@ impl FromStr for Quantity {
         if whole.is_empty() && fraction.is_empty() {
             return Err(Error::Format);
         }
-        let scale = Scale::parse(suffix)?;
+        let scale = SuffixMultiplier::parse(suffix)?;
         let nano = scale.apply(whole, fraction);
         Ok(Self { nano: if negative { -nano } else { nano }, format: scale.format })
     }
@@ -181,13 +181,13 @@ impl From<Quantity> for Text {
 }
 
 /// What a suffix multiplies by: `2^binary * 10^decimal`.
-struct Scale {
+struct SuffixMultiplier {
     format: Format,
     binary: u32,
     decimal: i32,
 }
 
-impl Scale {
+impl SuffixMultiplier {
     fn parse(suffix: &str) -> Result<Self, Error> {
         let well_formed = {
             let letters = suffix.trim_start_matches(|c| "eEinumkKMGTP".contains(c));
@@ -252,7 +252,7 @@ fn scale_up(digits: &str, binary: u32, exponent: i64) -> i128 {
     // Long multiplication in base 10 on the digit string keeps it exact however long the input is.
     let mut number: Vec<u8> = digits.bytes().rev().map(|b| b - b'0').collect();
     for _ in 0..binary {
-        double(&mut number);
+        double_digits(&mut number);
     }
     let length = i64::try_from(number.len()).unwrap_or(i64::MAX);
     if exponent.saturating_add(length) > 40 {
@@ -270,7 +270,7 @@ fn scale_up(digits: &str, binary: u32, exponent: i64) -> i128 {
     kept.saturating_add(i128::from(rest)).min(MAX)
 }
 
-fn double(number: &mut Vec<u8>) {
+fn double_digits(number: &mut Vec<u8>) {
     let mut carry = 0;
     for digit in number.iter_mut() {
         let doubled = *digit * 2 + carry;

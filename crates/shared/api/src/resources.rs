@@ -44,12 +44,12 @@ pub fn all() -> Vec<Resource> {
 }
 
 /// Returns the kinds of `scheduling.k8s.io/v1alpha2`, which are served only if they are enabled.
-pub fn workloads() -> Vec<Resource> {
+pub fn workload_alpha_kinds() -> Vec<Resource> {
     policy::workloads()
 }
 
 /// Returns the kinds of `resource.k8s.io/v1beta2`, which are served only if `--runtime-config` enables them.
-pub fn beta_devices() -> Vec<Resource> {
+pub fn dra_beta_kinds() -> Vec<Resource> {
     device::beta_rows()
 }
 
@@ -57,7 +57,7 @@ pub fn beta_devices() -> Vec<Resource> {
 pub fn all_in(version: Version) -> Vec<Resource> {
     let printed = |row: Resource| {
         let has_columns = version >= Version::V1_37 && row.kind == "CustomResourceDefinition";
-        if has_columns { row.printed(crate::printers::crd::definition()) } else { row }
+        if has_columns { row.printed(crate::printers::crd::crd_printer()) } else { row }
     };
     all().into_iter().map(printed).collect()
 }
@@ -67,15 +67,15 @@ pub fn gated(features: Features) -> Vec<Resource> {
     promoted::rows(features)
 }
 
-/// Returns the beta versions of the [`feature_gated_kinds`] kinds, which are served only if `--runtime-config` enables
+/// Returns the beta versions of the [`gated`] kinds, which are served only if `--runtime-config` enables
 /// them.
-pub fn gated_betas(features: Features) -> Vec<Resource> {
+pub fn feature_gated_betas(features: Features) -> Vec<Resource> {
     promoted::beta_rows(features)
 }
 
 type GroupVersion = (&'static str, &'static str);
 
-fn stored((group, version): GroupVersion, kind: &'static str, plural: &'static str, scope: Scope) -> Resource {
+fn stored_resource((group, version): GroupVersion, kind: &'static str, plural: &'static str, scope: Scope) -> Resource {
     Resource {
         group: group.into(),
         version: version.into(),
@@ -98,15 +98,15 @@ fn stored((group, version): GroupVersion, kind: &'static str, plural: &'static s
 }
 
 fn namespaced(gv: GroupVersion, kind: &'static str, plural: &'static str) -> Resource {
-    stored(gv, kind, plural, Scope::Namespaced)
+    stored_resource(gv, kind, plural, Scope::Namespaced)
 }
 
 fn cluster(gv: GroupVersion, kind: &'static str, plural: &'static str) -> Resource {
-    stored(gv, kind, plural, Scope::Cluster)
+    stored_resource(gv, kind, plural, Scope::Cluster)
 }
 
-fn review(gv: GroupVersion, kind: &'static str, plural: &'static str, scope: Scope) -> Resource {
-    Resource { verbs: Verbs::Create, ..stored(gv, kind, plural, scope) }
+fn review_resource(gv: GroupVersion, kind: &'static str, plural: &'static str, scope: Scope) -> Resource {
+    Resource { verbs: Verbs::Create, ..stored_resource(gv, kind, plural, scope) }
 }
 
 impl Resource {
@@ -115,7 +115,7 @@ impl Resource {
         self
     }
 
-    fn in_all(mut self) -> Self {
+    fn in_category_all(mut self) -> Self {
         self.categories.push("all".into());
         self
     }
@@ -130,7 +130,7 @@ impl Resource {
         self
     }
 
-    fn named(mut self, rule: NameRule) -> Self {
+    fn with_name_rule(mut self, rule: NameRule) -> Self {
         self.name_rule = rule;
         self
     }

@@ -169,12 +169,12 @@ impl Requirement {
             Operator::NotIn | Operator::NotEquals => !label.is_some_and(has),
             Operator::Exists => label.is_some(),
             Operator::DoesNotExist => label.is_none(),
-            Operator::GreaterThan => self.compares(label, |label, bound| label > bound),
-            Operator::LessThan => self.compares(label, |label, bound| label < bound),
+            Operator::GreaterThan => self.compares_as_integer(label, |label, bound| label > bound),
+            Operator::LessThan => self.compares_as_integer(label, |label, bound| label < bound),
         }
     }
 
-    fn compares(&self, label: Option<&str>, holds: fn(i64, i64) -> bool) -> bool {
+    fn compares_as_integer(&self, label: Option<&str>, holds: fn(i64, i64) -> bool) -> bool {
         let label = label.and_then(|l| l.parse().ok());
         let bound = self.values.first().and_then(|v| v.parse().ok());
         label.zip(bound).is_some_and(|(label, bound)| holds(label, bound))

@@ -132,7 +132,7 @@ impl ApiError {
     }
 
     /// The write named a resourceVersion that is no longer the newest.
-    pub fn stale(gr: GroupResource<'_>, name: &str) -> Self {
+    pub fn resource_version_conflict(gr: GroupResource<'_>, name: &str) -> Self {
         let why = "the object has been modified; please apply your changes to the latest version and try again";
         Self::conflict(gr, name, why)
     }
@@ -169,7 +169,7 @@ impl ApiError {
     }
 
     /// The media type is supported, but the requested representation is not.
-    pub fn no_such_form(supported: &[&str]) -> Self {
+    pub fn unsupported_representation(supported: &[&str]) -> Self {
         let message = format!("only the following media types are accepted: {}", supported.join(", "));
         Self::new(406, "NotAcceptable", message)
     }
@@ -247,7 +247,7 @@ mod tests {
             r#"deployments.apps "web" already exists"#,
         );
         check(
-            &ApiError::stale(DEPLOYMENTS, "web"),
+            &ApiError::resource_version_conflict(DEPLOYMENTS, "web"),
             409,
             "Conflict",
             "Operation cannot be fulfilled on deployments.apps \"web\": the object has been modified; please apply \

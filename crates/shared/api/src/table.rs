@@ -14,7 +14,7 @@ use crate::conversion::Conversion;
 use crate::jsonpath::JsonPath;
 use crate::names::NameRule;
 use crate::status::GroupResource;
-pub use cell::{Cell, Line};
+pub use cell::{Cell, EncodedCells};
 
 /// A string in the resource table. It is static for built-in kinds, and owned for custom resources.
 pub type Text = Cow<'static, str>;
@@ -141,7 +141,7 @@ pub struct Column {
 pub(crate) type CellMaker = fn(object: &Value) -> Vec<Cell>;
 
 #[derive(Clone, Debug)]
-pub enum Cells {
+pub enum CellSource {
     Builtin(CellMaker),
     /// The name, followed by one cell for each path.
     Paths(Vec<CellPath>),
@@ -186,7 +186,7 @@ pub(crate) fn as_text(value: &Value) -> String {
 #[derive(Clone, Debug)]
 pub struct Printer {
     pub columns: Vec<Column>,
-    pub cells: Cells,
+    pub cells: CellSource,
 }
 
 /// A row of the resource table, which describes one kind in one version.
@@ -213,12 +213,12 @@ pub struct Resource {
     /// Set if the objects are stored in another version.
     pub conversion: Option<Conversion>,
     /// Set for a kind that a CRD defines.
-    pub custom: Option<Arc<Custom>>,
+    pub custom: Option<Arc<CrdVersion>>,
 }
 
 /// The additional settings of one version of a CRD.
 #[derive(Clone, Debug)]
-pub struct Custom {
+pub struct CrdVersion {
     pub list_kind: Text,
     /// The OpenAPI v3 schema as it was written.
     pub schema: Option<Value>,
@@ -256,7 +256,7 @@ impl Resource {
         self.scope == Scope::Namespaced
     }
 
-    pub fn has(&self, sub: Sub) -> bool {
+    pub fn has_subresource(&self, sub: Sub) -> bool {
         self.subresources.contains(&sub)
     }
 
@@ -276,7 +276,7 @@ impl Resource {
     }
 
     /// Whether a deletion answers with the object and not with a Status.
-    pub fn returns_deleted(&self) -> bool {
+    pub fn returns_deleted_object(&self) -> bool {
         match &*self.group {
             "" => matches!(
                 &*self.plural,
@@ -294,7 +294,7 @@ impl Resource {
     }
 
     /// Reads a selectable field; `None` when the kind cannot be selected by it.
-    pub fn select(&self, object: &Value, field: &str) -> Option<String> {
+    pub fn selectable_field_value(&self, object: &Value, field: &str) -> Option<String> {
         match field {
             "metadata.name" => Some(crate::meta::name(object).to_owned()),
             "metadata.namespace" => Some(crate::meta::namespace(object).to_owned()),
@@ -345,7 +345,7 @@ impl Table {
         self.rows.iter().map(|row| (&*row.group, &*row.version)).filter(|pair| seen.insert(*pair)).collect()
     }
 
-    pub fn of<'a>(&'a self, group: &'a str, version: &'a str) -> impl Iterator<Item = &'a Arc<Resource>> {
+    pub fn in_group_version<'a>(&'a self, group: &'a str, version: &'a str) -> impl Iterator<Item = &'a Arc<Resource>> {
         self.rows.iter().filter(move |row| row.group == group && row.version == version)
     }
 

@@ -68,7 +68,7 @@ pub fn is_promised(volume: &PersistentVolume, claim: &PersistentVolumeClaim) -> 
 
 /// Returns why a PV cannot be bound to a PVC. A PV that is pre-bound to the PVC may have any class, because the PVC may
 /// have received the default class automatically.
-pub fn mismatch(volume: &PersistentVolume, claim: &PersistentVolumeClaim) -> Option<&'static str> {
+pub fn mismatch_reason(volume: &PersistentVolume, claim: &PersistentVolumeClaim) -> Option<&'static str> {
     let (Some(has), Some(wants)) = (&volume.spec, &claim.spec) else { return Some("the PV or PVC has no spec") };
     let class = volume.metadata.annotation(OLD_CLASS).or(has.storage_class_name.as_deref()).unwrap_or_default();
     let modes = has.access_modes.as_deref().unwrap_or_default();
@@ -108,7 +108,7 @@ pub fn candidates<'v>(
         let phase = volume.status.as_ref().and_then(|status| status.phase.as_deref());
         let is_free = claim_ref(volume).is_none() && !matches!(phase, Some("Released" | "Failed"));
         let is_available = is_promised(volume, claim) || (is_free && selected());
-        volume.metadata.deletion_timestamp.is_none() && is_available && mismatch(volume, claim).is_none()
+        volume.metadata.deletion_timestamp.is_none() && is_available && mismatch_reason(volume, claim).is_none()
     };
     let mut found: Vec<_> = volumes.filter(can_bind).collect();
     let size = |volume: &PersistentVolume| storage(volume.spec.as_ref().and_then(|spec| spec.capacity.as_ref()));

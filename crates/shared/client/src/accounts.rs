@@ -16,7 +16,7 @@ use tower::BoxError;
 
 use crate::connect::{Transport, load, with_base_url};
 use crate::outbound::User;
-use crate::pool::Restrict;
+use crate::pool::KubeconfigFilter;
 
 const LIFETIME_SECONDS: i64 = 3600;
 /// A token is renewed when four fifths of its life are over.
@@ -51,7 +51,7 @@ impl Accounts {
         namespace: &'static str,
         daemon_client: kube::Client,
     ) -> anyhow::Result<Self> {
-        let anonymous: Restrict = |config| config.settings.user = User::default();
+        let anonymous: KubeconfigFilter = |config| config.settings.user = User::default();
         Ok(Self {
             transport: Transport::new(load(kubeconfig, master)?, anonymous, user_agent)?,
             daemon_client,
@@ -62,7 +62,7 @@ impl Accounts {
     /// Returns a client for the ServiceAccount with this name.
     pub fn client(&self, name: &str) -> kube::Client {
         let api = Api::namespaced(self.daemon_client.clone(), self.namespace);
-        let account = Arc::new(Account { name: name.to_owned(), api, token: Mutex::default() });
+        let account = Arc::new(ServiceAccountToken { name: name.to_owned(), api, token: Mutex::default() });
         let pool = self.transport.pool.clone();
         let authorized = tower::service_fn(move |mut request: http::Request<Body>| {
             let (account, pool) = (account.clone(), pool.clone());
@@ -83,14 +83,14 @@ impl Accounts {
     }
 }
 
-struct Account {
+struct ServiceAccountToken {
     name: String,
     api: Api<ServiceAccount>,
     /// The token, and when to renew it.
     token: Mutex<Option<(HeaderValue, Instant)>>,
 }
 
-impl Account {
+impl ServiceAccountToken {
     async fn token(&self) -> Result<HeaderValue, BoxError> {
         let cached = self.token.lock().clone();
         if let Some((token, renew)) = &cached
@@ -121,7 +121,7 @@ impl Account {
             }
             result => result?,
         };
-        header(&response)
+        bearer_header(&response)
     }
 
     async fn create_account(&self) -> kube::Result<()> {
@@ -134,7 +134,7 @@ impl Account {
     }
 }
 
-fn header(response: &TokenRequest) -> Result<HeaderValue, BoxError> {
+fn bearer_header(response: &TokenRequest) -> Result<HeaderValue, BoxError> {
     let token = response.status.as_ref().map(|status| status.token.as_deref().unwrap_or_default()).unwrap_or_default();
     let mut value = HeaderValue::from_str(&format!("Bearer {token}"))?;
     value.set_sensitive(true);

@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
-const FIRST: Duration = Duration::from_millis(100);
-const LONGEST: Duration = Duration::from_secs(5);
-const LONGEST_REQUESTED: Duration = Duration::from_secs(60);
+const INITIAL_DELAY: Duration = Duration::from_millis(100);
+const MAX_DELAY: Duration = Duration::from_secs(5);
+const MAX_RETRY_AFTER: Duration = Duration::from_secs(60);
 
 /// Returns a random duration between 0.5 and 1.5 times `mean`, so that clients that failed together retry apart.
 pub fn jitter(mean: Duration) -> Duration {
@@ -12,17 +12,17 @@ pub fn jitter(mean: Duration) -> Duration {
 }
 
 /// Returns a delay that doubles with each consecutive error.
-pub(crate) fn wait(errors: u32) -> Duration {
-    jitter(FIRST.saturating_mul(1 << errors.saturating_sub(1).min(10)).min(LONGEST))
+pub(crate) fn retry_delay(errors: u32) -> Duration {
+    jitter(INITIAL_DELAY.saturating_mul(1 << errors.saturating_sub(1).min(10)).min(MAX_DELAY))
 }
 
 /// Like [`retry_delay`], plus the delay that the server asked for.
-pub(crate) fn after(error: &kube::Error, errors: u32) -> Duration {
+pub(crate) fn delay_after_error(error: &kube::Error, errors: u32) -> Duration {
     let seconds = match error {
         kube::Error::Api(status) => status.details.as_ref().map_or(0, |details| details.retry_after_seconds),
         _ => 0,
     };
-    Duration::from_secs(seconds.into()).min(LONGEST_REQUESTED) + wait(errors)
+    Duration::from_secs(seconds.into()).min(MAX_RETRY_AFTER) + retry_delay(errors)
 }
 
 /// Returns whether the server was unreachable, overloaded or failing.
@@ -60,7 +60,7 @@ mod tests {
     #[test]
     fn delays_grow_and_are_spread() {
         for (errors, mean) in [(1, 100), (3, 400), (100, 5_000)] {
-            let delays = Vec::from_iter((0..200).map(|_| wait(errors).as_millis()));
+            let delays = Vec::from_iter((0..200).map(|_| retry_delay(errors).as_millis()));
             assert!(delays.iter().all(|delay| (mean / 2..=mean * 3 / 2).contains(delay)));
             assert!(delays.iter().any(|delay| *delay < mean * 3 / 4) && delays.iter().any(|delay| *delay > mean));
         }

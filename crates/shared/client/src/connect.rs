@@ -16,24 +16,24 @@ use tower::{BoxError, Service, ServiceBuilder};
 use crate::in_cluster;
 use crate::kubeconfig::{self, Kubeconfig};
 use crate::outbound;
-use crate::pool::{Pool, ResponseBody, Restrict};
+use crate::pool::{KubeconfigFilter, Pool, ResponseBody};
 
 /// Connects lazily: an API server that is not there yet is no error here. `user_agent` is the daemon's name.
 pub fn connect(kubeconfig: &Path, user_agent: &str) -> anyhow::Result<kube::Client> {
     ensure!(!kubeconfig.as_os_str().is_empty(), "the kubeconfig path is empty");
-    connect_at(kubeconfig, "", user_agent)
+    connect_with_master(kubeconfig, "", user_agent)
 }
 
 /// Like [`connect`]. Unless it is empty, `master` replaces the server URL of the kubeconfig. An empty `kubeconfig`
 /// selects the in-cluster configuration.
-pub fn connect_at(kubeconfig: &Path, master: &str, user_agent: &str) -> anyhow::Result<kube::Client> {
-    connect_to(load(kubeconfig, master)?, user_agent)
+pub fn connect_with_master(kubeconfig: &Path, master: &str, user_agent: &str) -> anyhow::Result<kube::Client> {
+    connect_with_config(load(kubeconfig, master)?, user_agent)
         .with_context(|| format!("failed to create an API client from kubeconfig {}", kubeconfig.display()))
 }
 
 /// Connects to other servers of the cluster, such as kubelets, with the same user and CAs. Requests have absolute URLs.
-pub fn connect_anywhere(kubeconfig: &Path, user_agent: &str) -> anyhow::Result<kube::Client> {
-    let without_api_server: Restrict = |Kubeconfig { others, settings, .. }| {
+pub fn connect_any_host(kubeconfig: &Path, user_agent: &str) -> anyhow::Result<kube::Client> {
+    let without_api_server: KubeconfigFilter = |Kubeconfig { others, settings, .. }| {
         others.clear();
         (settings.server_name, settings.proxy, settings.insecure) = (None, None, false);
     };
@@ -44,7 +44,7 @@ pub fn connect_anywhere(kubeconfig: &Path, user_agent: &str) -> anyhow::Result<k
 }
 
 pub(crate) fn load(kubeconfig: &Path, master: &str) -> anyhow::Result<Kubeconfig> {
-    with_master(in_cluster::unless_kubeconfig(kubeconfig)?, master)
+    with_master(in_cluster::kubeconfig_or_in_cluster(kubeconfig)?, master)
 }
 
 fn with_master(mut config: Kubeconfig, master: &str) -> anyhow::Result<Kubeconfig> {
@@ -60,7 +60,7 @@ fn with_master(mut config: Kubeconfig, master: &str) -> anyhow::Result<Kubeconfi
 }
 
 /// Like [`connect`], for a kubeconfig that has been read.
-pub fn connect_to(config: Kubeconfig, user_agent: &str) -> anyhow::Result<kube::Client> {
+pub fn connect_with_config(config: Kubeconfig, user_agent: &str) -> anyhow::Result<kube::Client> {
     if let Some(kubeconfig) = config.files.first().map(|path| path.display()) {
         if config.settings.user.is_anonymous() {
             tracing::warn!(%kubeconfig, "the kubeconfig has no credentials; requests are anonymous");
@@ -107,7 +107,7 @@ pub(crate) struct Transport {
 }
 
 impl Transport {
-    pub fn new(config: Kubeconfig, restrict: Restrict, user_agent: &str) -> anyhow::Result<Self> {
+    pub fn new(config: Kubeconfig, restrict: KubeconfigFilter, user_agent: &str) -> anyhow::Result<Self> {
         Ok(Self {
             server: Some(config.server.clone()),
             namespace: config.namespace.clone(),
@@ -145,7 +145,7 @@ mod tests {
 
     #[test]
     fn master_replaces_the_server() {
-        let config = Kubeconfig::of(http::Uri::from_static("https://a"), None, None).expect("valid");
+        let config = Kubeconfig::from_pem(http::Uri::from_static("https://a"), None, None).expect("valid");
         for (master, expected) in [
             ("", Some("https://a/")),
             ("https://b:1", Some("https://b:1/")),

@@ -11,7 +11,7 @@ use k8s_openapi::api::authorization::v1::{NonResourceAttributes, SubjectAccessRe
 use kube::api::{Api, PostParams};
 use tokio::sync::Semaphore;
 
-use crate::connect::connect_at;
+use crate::connect::connect_with_master;
 
 /// Limits concurrent TokenReviews, so that unauthenticated clients cannot flood the API server through this daemon.
 static TOKEN_REVIEWS: Semaphore = Semaphore::const_new(2);
@@ -35,14 +35,14 @@ impl Args {
         self.authentication_kubeconfig.get_or_insert_default();
     }
 
-    pub fn install(&self, health: &Health, name: &'static str) -> anyhow::Result<()> {
+    pub fn install_authorizer(&self, health: &Health, name: &'static str) -> anyhow::Result<()> {
         let Some(first) = &self.authentication_kubeconfig else { return Ok(()) };
-        let tokens = Api::all(connect_at(first, "", name)?);
-        let access = Api::all(connect_at(self.authorization_kubeconfig.as_ref().unwrap_or(first), "", name)?);
-        health.review_with(move |credential, path| {
+        let tokens = Api::all(connect_with_master(first, "", name)?);
+        let access = Api::all(connect_with_master(self.authorization_kubeconfig.as_ref().unwrap_or(first), "", name)?);
+        health.set_authorizer(move |credential, path| {
             let (tokens, access) = (tokens.clone(), access.clone());
             Box::pin(async move {
-                review(&tokens, &access, credential, path).await.unwrap_or_else(|error| {
+                authorize_request(&tokens, &access, credential, path).await.unwrap_or_else(|error| {
                     tracing::warn!(
                         %error,
                         "delegated authentication or authorization request to the API server failed"
@@ -57,10 +57,10 @@ impl Args {
 
 /// Asks the API server whether the owner of a bearer token may `get` a path. Returns 200, 401 or 403.
 pub async fn review_token(client: kube::Client, token: String, path: String) -> kube::Result<StatusCode> {
-    review(&Api::all(client.clone()), &Api::all(client), Credential::Token(token), path).await
+    authorize_request(&Api::all(client.clone()), &Api::all(client), Credential::Token(token), path).await
 }
 
-fn user_of_certificate(subject: pki::Facts) -> Option<UserInfo> {
+fn user_of_certificate(subject: pki::CertificateInfo) -> Option<UserInfo> {
     if subject.common_name.is_empty() {
         return None;
     }
@@ -71,7 +71,7 @@ fn user_of_certificate(subject: pki::Facts) -> Option<UserInfo> {
     })
 }
 
-async fn user(tokens: &Api<TokenReview>, credential: Credential) -> kube::Result<Option<UserInfo>> {
+async fn authenticate(tokens: &Api<TokenReview>, credential: Credential) -> kube::Result<Option<UserInfo>> {
     match credential {
         Credential::Certificate(der) => Ok(pki::inspect::facts_of(&der).ok().and_then(user_of_certificate)),
         Credential::Token(token) => {
@@ -83,13 +83,13 @@ async fn user(tokens: &Api<TokenReview>, credential: Credential) -> kube::Result
     }
 }
 
-async fn review(
+async fn authorize_request(
     tokens: &Api<TokenReview>,
     access: &Api<SubjectAccessReview>,
     credential: Credential,
     path: String,
 ) -> kube::Result<StatusCode> {
-    let Some(user) = user(tokens, credential).await? else { return Ok(StatusCode::UNAUTHORIZED) };
+    let Some(user) = authenticate(tokens, credential).await? else { return Ok(StatusCode::UNAUTHORIZED) };
     // Administrators are allowed even while the API server is unreachable.
     if user.groups.iter().flatten().any(|group| group == "system:masters") {
         return Ok(StatusCode::OK);

@@ -9,7 +9,7 @@ use crate::kubeconfig::{self, Kubeconfig};
 const SERVICE_ACCOUNT: &str = "/var/run/secrets/kubernetes.io/serviceaccount";
 
 /// Reads the kubeconfig at `path`, or the in-cluster configuration if `path` is empty.
-pub fn unless_kubeconfig(path: &Path) -> anyhow::Result<Kubeconfig> {
+pub fn kubeconfig_or_in_cluster(path: &Path) -> anyhow::Result<Kubeconfig> {
     if !path.as_os_str().is_empty() {
         return Ok(kubeconfig::read(path)?);
     }
@@ -32,7 +32,7 @@ pub(crate) fn load(dir: &Path, server: http::Uri) -> anyhow::Result<Kubeconfig> 
     let (token_file, ca_file) = (dir.join("token"), dir.join("ca.crt"));
     let token = read(&token_file)?.trim().to_owned();
     ensure!(!token.is_empty(), "{} is empty", token_file.display());
-    let config = Kubeconfig::of(server, Some(read(&ca_file)?.as_bytes()), None);
+    let config = Kubeconfig::from_pem(server, Some(read(&ca_file)?.as_bytes()), None);
     let config = config.with_context(|| format!("invalid {}", ca_file.display()))?;
     let mut config = config.with_token(token)?;
     config.files = vec![dir.to_owned(), token_file, ca_file];

@@ -24,17 +24,17 @@ use parking_lot::{Mutex, RwLock};
 use serde::de::DeserializeOwned;
 use tokio::sync::{mpsc, oneshot, watch};
 
-use crate::backoff::wait;
+use crate::backoff::retry_delay;
 pub use cached::Cached;
 use cached::Decoder;
 use reflector::{Cache, CatchUp, Reflector};
 pub use skim::Fields;
 
 /// An informer compresses objects only while it has at least this many.
-const PACK_FROM: usize = 64;
+const MIN_OBJECTS_TO_COMPRESS: usize = 64;
 
 /// Makes [`Informer::wait_for_revision`] ask the server for the current resourceVersion of its own resource.
-pub const LATEST: u64 = u64::MAX;
+pub const LATEST_REVISION: u64 = u64::MAX;
 
 /// Returns an endless stream of watch events, with exponential backoff after errors. Any event except `Init` resets the
 /// backoff, because `Init` only says that a relist is starting.
@@ -44,7 +44,7 @@ where
 {
     stream::unfold((watcher::watcher(api, config).boxed(), 0, false), |(mut events, errors, failed)| async move {
         if failed {
-            tokio::time::sleep(wait(errors)).await;
+            tokio::time::sleep(retry_delay(errors)).await;
         }
         let event = events.next().await?;
         let errors = match &event {
@@ -155,7 +155,7 @@ where
 
     /// Returns a handle to the current version of an object. Unlike an `Arc`, it does not keep the object decoded.
     pub fn cached(&self, object: &K) -> Option<Cached<K>> {
-        self.find(cached::names(object))
+        self.find(cached::namespace_and_name_of(object))
     }
 
     fn find(&self, [namespace, name]: [&str; 2]) -> Option<Cached<K>> {
@@ -174,7 +174,7 @@ where
 
     /// Waits until the handlers have processed all changes up to a resourceVersion of this resource, or the informer is
     /// stopped. [`LATEST_REVISION`] includes every write that completed before the call.
-    pub async fn catch_up(&self, revision: u64) {
+    pub async fn wait_for_revision(&self, revision: u64) {
         let (sender, done) = oneshot::channel();
         // The reflector drops the sender both when it has caught up and when it stops.
         drop(self.catch_ups.send((revision, sender)).await);
@@ -191,7 +191,7 @@ where
 
     /// Calls `read` once the handlers have processed everything in the cache, so that their state matches it. Returns
     /// `None` during a list, when only some objects have been updated.
-    pub fn settled<T>(&self, read: impl FnOnce() -> T) -> Option<T> {
+    pub fn after_handlers<T>(&self, read: impl FnOnce() -> T) -> Option<T> {
         let _handlers = self.handlers.lock();
         (!self.is_listing.load(Ordering::SeqCst)).then(read)
     }
@@ -234,13 +234,13 @@ where
 
     /// Removes fields before decoding, which is cheaper than [`Builder::trim`].
     #[must_use]
-    pub fn fields(self, fields: Fields) -> Self {
+    pub fn keep_fields(self, fields: Fields) -> Self {
         Self { fields: Some(fields), ..self }
     }
 
     /// Keeps objects compressed and decodes them on demand. Use it for numerous objects that are rarely all read.
     #[must_use]
-    pub fn packed(self) -> Self {
+    pub fn compressed(self) -> Self {
         Self { fields: self.fields.or(Some(Fields::All)), is_packed: true, ..self }
     }
 
@@ -263,12 +263,12 @@ where
             tokio::spawn(token.clone().run_until_cancelled_owned(decoder.clone().run()).boxed());
             (Packer::default(), decoder)
         });
-        let state = State {
+        let state = InformerStore {
             objects: informer.objects.clone(),
             trim: self.trim,
             fields: self.fields,
             packing,
-            ..State::new(handlers)
+            ..InformerStore::new(handlers)
         };
         let reflector = Reflector {
             kind: std::any::type_name::<K>(),
@@ -286,7 +286,7 @@ where
     }
 }
 
-struct State<K> {
+struct InformerStore<K> {
     objects: Arc<RwLock<Objects<K>>>,
     handlers: Arc<Mutex<Vec<Handler<K>>>>,
     trim: Option<Trim<K>>,
@@ -297,13 +297,13 @@ struct State<K> {
     count: usize,
 }
 
-impl<K: Resource + Clone + DeserializeOwned + Send + Sync> Cache for State<K> {
+impl<K: Resource + Clone + DeserializeOwned + Send + Sync> Cache for InformerStore<K> {
     fn begin_list(&mut self) {
-        self.step(Event::Init);
+        self.handle_event(Event::Init);
     }
 
     fn add_page(&mut self, json: &str) -> serde_json::Result<ListMeta> {
-        if let Some((items, metadata)) = self.fields.and_then(|fields| pruning::list(json, fields)) {
+        if let Some((items, metadata)) = self.fields.and_then(|fields| pruning::prune_list(json, fields)) {
             for item in items {
                 self.step_with(Event::InitApply(codec::from_slice(&item)?), Some(&item));
             }
@@ -311,18 +311,18 @@ impl<K: Resource + Clone + DeserializeOwned + Send + Sync> Cache for State<K> {
         }
         let (items, metadata) = codec::from_list(json)?;
         for object in items {
-            self.step(Event::InitApply(object));
+            self.handle_event(Event::InitApply(object));
         }
         Ok(metadata)
     }
 
     fn end_list(&mut self) {
-        self.step(Event::InitDone);
+        self.handle_event(Event::InitDone);
     }
 
     fn apply_event(&mut self, json: &str, is_deleted: bool) -> serde_json::Result<Option<String>> {
         // For a malformed line, the decoder tells whether it was cut off.
-        let pruned = self.fields.and_then(|fields| pruning::event(json, fields));
+        let pruned = self.fields.and_then(|fields| pruning::prune_event(json, fields));
         let object: K = pruned.as_deref().map_or_else(|| codec::from_event(json), codec::from_slice)?;
         let version = object.meta().resource_version.clone();
         self.step_with(if is_deleted { Event::Delete(object) } else { Event::Apply(object) }, pruned.as_deref());
@@ -334,12 +334,12 @@ impl<K: Resource + Clone + DeserializeOwned + Send + Sync> Cache for State<K> {
     }
 }
 
-impl<K: Resource + Clone> State<K> {
+impl<K: Resource + Clone> InformerStore<K> {
     fn new(handlers: Arc<Mutex<Vec<Handler<K>>>>) -> Self {
         Self { objects: Arc::default(), handlers, trim: None, listed: None, fields: None, packing: None, count: 0 }
     }
 
-    fn step(&mut self, event: Event<K>) {
+    fn handle_event(&mut self, event: Event<K>) {
         self.step_with(event, None);
     }
 
@@ -351,9 +351,9 @@ impl<K: Resource + Clone> State<K> {
                 if let Some(listed) = &mut self.listed {
                     listed.insert(Key::of(&object));
                 }
-                self.put(object, json);
+                self.upsert(object, json);
             }
-            Event::Apply(object) => self.put(object, json),
+            Event::Apply(object) => self.upsert(object, json),
             Event::Delete(object) => self.remove(&Key::of(&object), Some(object)),
             Event::InitDone => {
                 let Some(listed) = self.listed.take() else { return };
@@ -369,7 +369,7 @@ impl<K: Resource + Clone> State<K> {
         objects.iter().flat_map(|(ns, in_ns)| in_ns.keys().map(move |name| Key::new(ns, name))).collect()
     }
 
-    fn put(&mut self, object: K, json: Option<&[u8]>) {
+    fn upsert(&mut self, object: K, json: Option<&[u8]>) {
         let key = Key::of(&object);
         let old = self.objects.read().get(&key.namespace).and_then(|objects| objects.get(&*key.name).cloned());
         // A relist returns unchanged objects too. Indexes share the version that is already here.
@@ -378,7 +378,7 @@ impl<K: Resource + Clone> State<K> {
         }
         let old = old.map(|old| old.peek());
         let object = trimmed(object, self.trim.as_ref());
-        let packing = self.packing.as_mut().filter(|_| self.count >= PACK_FROM);
+        let packing = self.packing.as_mut().filter(|_| self.count >= MIN_OBJECTS_TO_COMPRESS);
         let cached = match packing.and_then(|(packer, decoder)| Some((packer.pack(&[], json?)?, decoder))) {
             Some((json, decoder)) => Cached::packed(Arc::new(object), json, decoder),
             // The decoder reserves capacity for four items in every list, and items take hundreds of bytes. A clone has
@@ -452,9 +452,9 @@ mod tests {
             };
             log.lock().push(format!("{word}{}", Key::of(change.object().as_ref())));
         });
-        let mut state = State::new(Arc::new(Mutex::new(vec![handler])));
+        let mut state = InformerStore::new(Arc::new(Mutex::new(vec![handler])));
         for event in events {
-            state.step(event);
+            state.handle_event(event);
         }
         assert_eq!(*seen.lock(), expected);
     }
@@ -505,10 +505,10 @@ mod tests {
                 .lock()
                 .push((matches!(change, Change::Deleted(_)), change.object().metadata.uid.clone().unwrap_or_default()));
         });
-        let mut state = State::new(Arc::new(Mutex::new(vec![handler])));
+        let mut state = InformerStore::new(Arc::new(Mutex::new(vec![handler])));
         for uid in ["1", "2"] {
             let pod = serde_json::json!({"metadata": {"name": "db-0", "uid": uid, "resourceVersion": uid}});
-            state.put(serde_json::from_value(pod).expect("a pod"), None);
+            state.upsert(serde_json::from_value(pod).expect("a pod"), None);
         }
         assert_eq!(*told.lock(), [(false, "1".into()), (true, "1".into()), (false, "2".to_owned())]);
     }

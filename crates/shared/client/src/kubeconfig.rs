@@ -14,7 +14,7 @@ use rustls::sign::CertifiedKey;
 use serde::Deserialize;
 
 use self::file::{AuthInfo, Cluster, File, NamedUser};
-use self::sources::{Credentials, Sources, certificates, identity};
+use self::sources::{Credentials, ReferencedFiles, certificates, parse_client_cert};
 use crate::outbound::{Credential, Proxy, Settings, User, is_https};
 
 pub use self::file::Error;
@@ -42,22 +42,22 @@ pub struct Kubeconfig {
 
 impl Kubeconfig {
     /// Builds a configuration from PEM: the CAs of the server, and a client certificate with its key.
-    pub fn of(server: http::Uri, ca: Option<&[u8]>, client: Option<(&[u8], &[u8])>) -> anyhow::Result<Self> {
+    pub fn from_pem(server: http::Uri, ca: Option<&[u8]>, client: Option<(&[u8], &[u8])>) -> anyhow::Result<Self> {
         Self {
             server,
             others: Vec::new(),
             namespace: "default".to_owned(),
             settings: Settings::trusting(certificates(ca)?),
-            identity: client.map(|(cert, key)| identity(cert, key)).transpose()?,
+            identity: client.map(|(cert, key)| parse_client_cert(cert, key)).transpose()?,
             token: None,
             files: Vec::new(),
             entries: Box::default(),
         }
-        .into_static()
+        .without_plugins()
     }
 
     /// Keeps only the servers, the namespace, the CAs and the static credentials. No credential plugin can run then.
-    pub fn into_static(self) -> anyhow::Result<Self> {
+    pub fn without_plugins(self) -> anyhow::Result<Self> {
         let user = User::fixed(Credential::new(self.identity.clone(), self.token.as_deref())?);
         let settings = Settings { user, ..Settings::trusting(self.settings.ca) };
         Ok(Self { settings, files: Vec::new(), entries: Box::default(), ..self })
@@ -65,7 +65,7 @@ impl Kubeconfig {
 
     /// Like [`Kubeconfig::without_plugins`], with this bearer token.
     pub fn with_token(self, token: String) -> anyhow::Result<Self> {
-        Self { token: Some(token), ..self }.into_static()
+        Self { token: Some(token), ..self }.without_plugins()
     }
 
     /// Resolves the current context of `merged`, which was read from `files`. Relative paths start at the working
@@ -73,7 +73,7 @@ impl Kubeconfig {
     pub fn from_merged(merged: &kube::config::Kubeconfig, files: &[PathBuf]) -> anyhow::Result<Self> {
         let file = serde_json::from_value(serde_json::to_value(merged)?)?;
         // No single file describes this context, so it cannot be reloaded from one.
-        Ok(Self { files: Vec::new(), ..Self::resolve(&file, Sources::new(PathBuf::new()), files)? })
+        Ok(Self { files: Vec::new(), ..Self::resolve(&file, ReferencedFiles::new(PathBuf::new()), files)? })
     }
 
     pub(crate) fn is_same_as(&self, other: &Self) -> bool {
@@ -82,7 +82,7 @@ impl Kubeconfig {
             == (&other.entries, &other.settings.ca, &other.token, theirs)
     }
 
-    fn resolve(file: &File, mut sources: Sources, kubeconfigs: &[PathBuf]) -> anyhow::Result<Self> {
+    fn resolve(file: &File, mut sources: ReferencedFiles, kubeconfigs: &[PathBuf]) -> anyhow::Result<Self> {
         let name = file.current_context.as_str();
         // Without a current context, client-go selects the unnamed cluster and user.
         let unnamed = (name.is_empty() && file.cluster("").is_some()).then(Default::default);
@@ -101,7 +101,7 @@ impl Kubeconfig {
         let info = info.with_context(|| format!("user {name:?} not found"))?;
         let for_plugin = Some(exec::cluster_info(&cluster, pem.as_deref()));
         let (Credentials { identity, token }, user) =
-            auth::resolve(name, &info, &mut sources, kubeconfigs, for_plugin)?;
+            auth::resolve_user(name, &info, &mut sources, kubeconfigs, for_plugin)?;
 
         let settings = Settings {
             insecure: cluster.insecure_skip_tls_verify == Some(true),
@@ -122,8 +122,8 @@ fn server_url(server: &str) -> anyhow::Result<http::Uri> {
     url.parse().with_context(|| format!("invalid server URL {server:?}"))
 }
 
-fn sources_of(kubeconfig: &Path) -> Sources {
-    Sources::new(kubeconfig.parent().unwrap_or(Path::new(".")).to_owned())
+fn file_reader_for(kubeconfig: &Path) -> ReferencedFiles {
+    ReferencedFiles::new(kubeconfig.parent().unwrap_or(Path::new(".")).to_owned())
 }
 
 /// Reads the current context of an API client. Relative paths start at the file's directory.
@@ -137,7 +137,7 @@ pub fn read(path: &Path) -> Result<Kubeconfig, Error> {
 
 /// Like [`read`], but allows credentials over plain HTTP.
 pub fn read_webhook(path: &Path) -> Result<Kubeconfig, Error> {
-    let config = Kubeconfig::resolve(&File::read(path)?, sources_of(path), &[path.to_owned()]);
+    let config = Kubeconfig::resolve(&File::read(path)?, file_reader_for(path), &[path.to_owned()]);
     config.map_err(|error| Error::Invalid(path.to_owned(), format!("{error:#}")))
 }
 
@@ -145,7 +145,7 @@ pub fn read_webhook(path: &Path) -> Result<Kubeconfig, Error> {
 pub fn read_webhook_users(path: &Path) -> Result<Vec<(String, User)>, Error> {
     let read = |NamedUser { name, user }: &NamedUser| {
         let (name, info) = (name.as_str(), user.clone().unwrap_or_default());
-        match auth::resolve(name, &info, &mut sources_of(path), &[path.to_owned()], None) {
+        match auth::resolve_user(name, &info, &mut file_reader_for(path), &[path.to_owned()], None) {
             Ok((_, user)) => Ok((name.to_owned(), user)),
             Err(error) => Err(Error::Invalid(path.to_owned(), format!("user {name:?}: {error:#}"))),
         }

@@ -50,15 +50,15 @@ pub struct Election {
     pub retry_period: Duration,
     /// How often the lease duration and the renew deadline have been doubled. Clones share it.
     pub doublings: Arc<AtomicU32>,
-    pub tenure: Tenure,
+    pub tenure: LeadershipDeadline,
 }
 
 /// The time until which the leader may write. Clones share it. A process that was suspended can resume with pending
 /// writes before it notices that it has lost the Lease, so writers check this deadline.
 #[derive(Clone, Debug, Default)]
-pub struct Tenure(Arc<Mutex<Option<Instant>>>);
+pub struct LeadershipDeadline(Arc<Mutex<Option<Instant>>>);
 
-impl Tenure {
+impl LeadershipDeadline {
     /// Returns a deadline that is fixed at `end`.
     pub fn until(end: Instant) -> Self {
         Self(Arc::new(Mutex::new(Some(end))))
@@ -69,12 +69,12 @@ impl Tenure {
         self.0.lock().is_some_and(|until| Instant::now() >= until)
     }
 
-    fn end_within(&self, limit: Duration) {
+    fn shorten_to(&self, limit: Duration) {
         let mut until = self.0.lock();
         *until = until.map(|until| until.min(Instant::now() + limit));
     }
 
-    pub async fn lapse(&self) {
+    pub async fn wait_for_expiry(&self) {
         while !self.has_lapsed() {
             let until = *self.0.lock();
             match until {
@@ -95,38 +95,38 @@ impl Election {
             renew_deadline: RENEW_DEADLINE,
             retry_period: RETRY_PERIOD,
             doublings: Arc::default(),
-            tenure: Tenure::default(),
+            tenure: LeadershipDeadline::default(),
         }
     }
 
     /// Returns the timing of a leader without a standby, which is never shorter than the configured one.
-    fn solo(&self, lease_duration: Duration) -> Self {
+    fn without_standby(&self, lease_duration: Duration) -> Self {
         // A Lease holds whole seconds in 32 bits.
         let lease_duration = Duration::from_secs(lease_duration.as_secs().min(i32::MAX.unsigned_abs().into()));
-        if lease_duration <= self.doubled(self.lease_duration) {
+        if lease_duration <= self.apply_doublings(self.lease_duration) {
             return self.clone();
         }
         Self {
             lease_duration,
-            renew_deadline: (lease_duration * 2 / 3).max(self.doubled(self.renew_deadline)),
+            renew_deadline: (lease_duration * 2 / 3).max(self.apply_doublings(self.renew_deadline)),
             retry_period: (lease_duration / 6).max(self.retry_period),
             doublings: Arc::default(),
             ..self.clone()
         }
     }
 
-    fn extend_tenure(&self, observed: &Observed) {
-        *self.tenure.0.lock() = observed.sent.map(|sent| sent + self.doubled(self.renew_deadline));
+    fn extend_leadership(&self, observed: &ObservedLease) {
+        *self.tenure.0.lock() = observed.sent.map(|sent| sent + self.apply_doublings(self.renew_deadline));
     }
 
-    fn doubled(&self, configured: Duration) -> Duration {
+    fn apply_doublings(&self, configured: Duration) -> Duration {
         configured * (1 << self.doublings.load(Ordering::Relaxed))
     }
 
     /// Doubles the lease duration and the renew deadline. Call it only between terms, because the deadline must not
     /// exceed the duration that other instances have seen.
     fn double_durations(&self) {
-        if 2 * self.doubled(self.lease_duration) <= MAX_DOUBLED_DURATION {
+        if 2 * self.apply_doublings(self.lease_duration) <= MAX_DOUBLED_DURATION {
             self.doublings.fetch_add(1, Ordering::Relaxed);
         }
     }
@@ -135,7 +135,7 @@ impl Election {
 /// The last observed state of the Lease. Expiry counts from when we first saw that state, so the holder's clock is
 /// never compared with ours.
 #[derive(Debug, Default)]
-struct Observed {
+struct ObservedLease {
     version: Option<String>,
     since: Option<Instant>,
     /// How long the Lease is held from then on, unless it is renewed.
@@ -143,13 +143,13 @@ struct Observed {
     /// When our last write was sent. Other instances count from when it took effect, which may be long before the
     /// response arrived.
     sent: Option<Instant>,
-    /// Whether the Lease had the [`STANDBY_ANNOTATION`] annotation when it was last read.
+    /// Whether the Lease had the [`STANDBY`] annotation when it was last read.
     has_standby: bool,
     /// Whether our last write acquired the Lease with the longer duration of a leader that has no standby.
     began_solo: bool,
 }
 
-/// A candidate's action on the [`STANDBY_ANNOTATION`] annotation.
+/// A candidate's action on the [`STANDBY`] annotation.
 #[derive(Clone, Copy, PartialEq)]
 enum Role {
     /// Sets the annotation while another instance leads, and clears it on acquiring the Lease. The value is the lease
@@ -159,7 +159,7 @@ enum Role {
     Passive,
 }
 
-impl Observed {
+impl ObservedLease {
     fn observe(&mut self, lease: &Lease) {
         if self.version != lease.metadata.resource_version {
             let seconds = lease.spec.as_ref().and_then(|spec| spec.lease_duration_seconds).unwrap_or(0);
@@ -203,7 +203,7 @@ where
     let role = if solo.is_zero() { Role::Passive } else { Role::Announcing(solo) };
     let api: Api<Lease> = Api::namespaced(client.clone(), &election.namespace);
     metrics::set_leader(&election.name, false);
-    let mut observed = Observed::default();
+    let mut observed = ObservedLease::default();
     loop {
         match acquire_or_renew(&api, &election, role, &mut observed).await {
             Ok(true) => break,
@@ -217,14 +217,14 @@ where
     }
     tracing::info!(lease = election.name, identity = election.identity, "became leader");
     report_leadership(&client, &election, true);
-    election.solo(if observed.began_solo { solo } else { Duration::ZERO }).extend_tenure(&observed);
+    election.without_standby(if observed.began_solo { solo } else { Duration::ZERO }).extend_leadership(&observed);
     let leading = token.child_token();
     let mut work = std::pin::pin!(work(leading.clone()));
     // Renewals stop at shutdown, so that a hanging write delays the standby no longer than a crash would.
     let term = async {
         if token.run_until_cancelled(keep_renewing(&api, &election, solo, &mut observed)).await.is_none() {
-            election.tenure.end_within(election.doubled(election.renew_deadline));
-            election.tenure.lapse().await;
+            election.tenure.shorten_to(election.apply_doublings(election.renew_deadline));
+            election.tenure.wait_for_expiry().await;
         }
     };
     let is_done = tokio::select! {
@@ -260,7 +260,7 @@ fn report_leadership(client: &kube::Client, election: &Election, leads: bool) {
 }
 
 /// Waits until the Lease may be free, or for a retry period if it cannot be watched.
-async fn wait_until_free(api: &Api<Lease>, election: &Election, role: Role, observed: &mut Observed) {
+async fn wait_until_free(api: &Api<Lease>, election: &Election, role: Role, observed: &mut ObservedLease) {
     if observed.time_left().is_zero() {
         // Another instance acquired the free Lease first, or the API server is unreachable.
         return tokio::time::sleep(election.retry_period.min(ACQUIRE_RETRY)).await;
@@ -290,15 +290,15 @@ async fn wait_until_free(api: &Api<Lease>, election: &Election, role: Role, obse
 }
 
 /// Renews the Lease until a renewal misses the deadline or another instance holds it.
-async fn keep_renewing(api: &Api<Lease>, election: &Election, solo: Duration, observed: &mut Observed) {
-    let sent = |observed: &Observed| observed.sent.expect("the lease has been written");
+async fn keep_renewing(api: &Api<Lease>, election: &Election, solo: Duration, observed: &mut ObservedLease) {
+    let sent = |observed: &ObservedLease| observed.sent.expect("the lease has been written");
     let (mut renewed, mut prompt_renewals) = (sent(observed), 0);
     let mut why = "timed out renewing the Lease".to_owned();
-    let solo = &election.solo(solo);
+    let solo = &election.without_standby(solo);
     let (mut current, mut solo_renewals) = if observed.began_solo { (solo, SOLO_AFTER + 1) } else { (election, 0) };
     let mut pause = current.retry_period;
-    while renewed.elapsed() < current.doubled(current.renew_deadline) {
-        let left = move || current.doubled(current.renew_deadline).saturating_sub(renewed.elapsed());
+    while renewed.elapsed() < current.apply_doublings(current.renew_deadline) {
+        let left = move || current.apply_doublings(current.renew_deadline).saturating_sub(renewed.elapsed());
         tokio::time::sleep(pause.min(left())).await;
         let requested = if solo_renewals >= SOLO_AFTER { solo } else { election };
         match tokio::time::timeout(left(), acquire_or_renew(api, requested, Role::Passive, observed)).await {
@@ -317,7 +317,7 @@ async fn keep_renewing(api: &Api<Lease>, election: &Election, solo: Duration, ob
                 // duration.
                 current = if solo_renewals > SOLO_AFTER { solo } else { election };
                 pause = current.retry_period;
-                current.extend_tenure(observed);
+                current.extend_leadership(observed);
             }
             Ok(Ok(false)) => {
                 why = "another instance holds the Lease".to_owned();
@@ -336,12 +336,14 @@ async fn acquire_or_renew(
     api: &Api<Lease>,
     election: &Election,
     role: Role,
-    observed: &mut Observed,
+    observed: &mut ObservedLease,
 ) -> kube::Result<bool> {
     let found = api.get_opt(&election.name).await?;
     // Relisting at the start of a term can outlast the short deadline on a slow host.
     let solo = match role {
-        Role::Announcing(duration) if !found.as_ref().is_some_and(has_standby) => Some(election.solo(duration)),
+        Role::Announcing(duration) if !found.as_ref().is_some_and(has_standby) => {
+            Some(election.without_standby(duration))
+        }
         _ => None,
     };
     let election = solo.as_ref().unwrap_or(election);
@@ -384,7 +386,7 @@ fn spec_as_holder(election: &Election, old: Option<&LeaseSpec>, now: Timestamp) 
         spec.acquire_time = Some(MicroTime(now));
         spec.holder_identity = Some(election.identity.clone());
     }
-    spec.lease_duration_seconds = i32::try_from(election.doubled(election.lease_duration).as_secs()).ok();
+    spec.lease_duration_seconds = i32::try_from(election.apply_doublings(election.lease_duration).as_secs()).ok();
     spec.renew_time = Some(MicroTime(now));
     spec
 }

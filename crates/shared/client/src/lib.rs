@@ -20,7 +20,7 @@ pub mod skip_fields;
 mod streams;
 
 pub use accounts::Accounts;
-pub use connect::{connect, connect_anywhere};
+pub use connect::{connect, connect_any_host};
 pub use informer::{Change, Informer, Key};
 pub use kube;
 pub use queue::Queue;
@@ -33,7 +33,7 @@ pub fn is_replaced(status: &kube::core::Status) -> bool {
 }
 
 /// Reads a response body from an untrusted server. Fails if it exceeds `max_bytes`.
-pub async fn text_within(body: kube::client::Body, max_bytes: usize) -> kube::Result<String> {
+pub async fn read_limited_text(body: kube::client::Body, max_bytes: usize) -> kube::Result<String> {
     use http_body_util::{BodyExt as _, Limited};
     let whole = Limited::new(body, max_bytes).collect().await.map_err(kube::Error::Service)?.to_bytes();
     Ok(String::from_utf8_lossy(&whole).into_owned())

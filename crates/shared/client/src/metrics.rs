@@ -10,7 +10,7 @@ use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::metrics::histogram::{Histogram, exponential_buckets};
 
-const SECONDS: [f64; 12] = [0.005, 0.025, 0.1, 0.25, 0.5, 1.0, 2.0, 4.0, 8.0, 15.0, 30.0, 60.0];
+const LATENCY_BUCKETS: [f64; 12] = [0.005, 0.025, 0.1, 0.25, 0.5, 1.0, 2.0, 4.0, 8.0, 15.0, 30.0, 60.0];
 
 type Labels<const N: usize> = [(&'static str, String); N];
 
@@ -31,7 +31,7 @@ pub fn register(registry: &daemon::metrics::Metrics) {
         || Histogram::new([64.0, 256.0, 512.0].into_iter().chain(exponential_buckets(1024.0, 4.0, 8)));
     let all = METRICS.get_or_init(|| Metrics {
         requests: Family::default(),
-        duration: Family::new_with_constructor(|| Histogram::new(SECONDS)),
+        duration: Family::new_with_constructor(|| Histogram::new(LATENCY_BUCKETS)),
         sent: Family::new_with_constructor(bytes),
         received: Family::new_with_constructor(bytes),
         leading: Family::default(),
@@ -62,7 +62,7 @@ pub(crate) fn set_leader(lease: &str, is_leader: bool) {
     }
 }
 
-pub(crate) struct Call {
+pub(crate) struct InFlightRequest {
     metrics: &'static Metrics,
     host: String,
     method: Method,
@@ -70,7 +70,7 @@ pub(crate) struct Call {
     begun: Instant,
 }
 
-impl Call {
+impl InFlightRequest {
     pub fn begin(request: &Request<impl Body>) -> Option<Self> {
         Some(Self {
             metrics: METRICS.get()?,

@@ -27,7 +27,7 @@ use tokio::time::Instant;
 use tower::{BoxError, ServiceExt as _};
 use tower_http::follow_redirect::{FollowRedirect, RequestUri};
 
-use self::redirect::{LeftOrigin, Redirects};
+use self::redirect::{CrossOriginRedirect, Redirects};
 
 pub use self::dial::{Dial, Stream};
 pub use self::proxy::Proxy;
@@ -37,10 +37,10 @@ pub use self::transport::Settings;
 pub(crate) use self::transport::Transport;
 pub(crate) use self::url::is_https;
 pub use self::url::{clean_url, host_and_port, redacted};
-pub(crate) use self::user::{Credential, Source, basic_auth};
+pub(crate) use self::user::{Credential, CredentialSource, basic_auth};
 pub use self::user::{CredentialError, User};
 
-type Sending = BoxFuture<'static, Result<Response<Incoming>, BoxError>>;
+type ResponseFuture = BoxFuture<'static, Result<Response<Incoming>, BoxError>>;
 
 /// The reason why a request got no complete response. Callers add the URL.
 #[derive(Debug, thiserror::Error)]
@@ -125,7 +125,7 @@ impl Client {
         Ok(Response::from_parts(head, body.to_bytes()))
     }
 
-    fn follow_redirects(&self, request: Request<Bytes>, options: &Options) -> Sending {
+    fn follow_redirects(&self, request: Request<Bytes>, options: &Options) -> ResponseFuture {
         let (client, endpoint) = (self.clone(), options.endpoint.clone());
         let service = tower::service_fn(move |request| client.clone().send(request, endpoint.clone()));
         FollowRedirect::with_policy(service, Redirects::new(options.has_secret_body))
@@ -133,11 +133,11 @@ impl Client {
             .boxed()
     }
 
-    fn send(self, request: Request<Full<Bytes>>, endpoint: Option<Authority>) -> Sending {
+    fn send(self, request: Request<Full<Bytes>>, endpoint: Option<Authority>) -> ResponseFuture {
         Box::pin(async move {
             let (mut head, body) = request.into_parts();
             let body = Body::from(body.collect().await?.to_bytes());
-            if head.extensions.get::<LeftOrigin>().is_some() {
+            if head.extensions.get::<CrossOriginRedirect>().is_some() {
                 return self.anonymous.send(Request::from_parts(head, body)).await;
             }
             if endpoint.is_some() {

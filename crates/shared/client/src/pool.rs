@@ -16,16 +16,16 @@ use tower::BoxError;
 
 use crate::kubeconfig::{self, Kubeconfig};
 use crate::outbound::Transport;
-use crate::streams::{Connections, Stream};
+use crate::streams::{Connections, StreamGuard};
 
 /// As in client-go, a connection is pinged after this much idle time, and closed if the ping takes as long again.
-const PING: Duration = Duration::from_secs(15);
+const PING_INTERVAL: Duration = Duration::from_secs(15);
 /// The shorter ping interval for clients that can fail over to another server. With an even shorter one, all nodes
 /// would leave a server that is only busy.
 const PING_WITH_FAILOVER: Duration = Duration::from_secs(3);
 /// The minimum connect timeout. It covers the handshake, because the kernel still accepts connections for a hung
 /// server.
-const HANDSHAKE: Duration = Duration::from_secs(6);
+const MIN_CONNECT_TIMEOUT: Duration = Duration::from_secs(6);
 /// The minimum time between failovers from a server that fails requests, for example because it has lost its store.
 const FAILOVER_INTERVAL: Duration = Duration::from_secs(5);
 /// The HTTP/2 windows are fixed. An adaptive window stays small while a busy server is slow to answer pings, so that
@@ -33,10 +33,10 @@ const FAILOVER_INTERVAL: Duration = Duration::from_secs(5);
 const STREAM_WINDOW_BYTES: u32 = 4 << 20;
 const CONNECTION_WINDOW_BYTES: u32 = 32 << 20;
 /// The name that every API server has in its certificate.
-const ANY_SERVER: &str = "kubernetes";
+const APISERVER_TLS_NAME: &str = "kubernetes";
 
 /// Removes the parts of a kubeconfig that a client must not use.
-pub type Restrict = fn(&mut Kubeconfig);
+pub type KubeconfigFilter = fn(&mut Kubeconfig);
 
 /// The body of a response. Its stream counts as open until it is dropped.
 pub type ResponseBody = BoxBody<Bytes, hyper::Error>;
@@ -64,10 +64,10 @@ impl State {
             servers.extend(others.filter(|other| *other != config.server));
             let first = first_server % servers.len();
             servers.rotate_left(first);
-            settings.server_name.get_or_insert_with(|| ANY_SERVER.to_owned());
+            settings.server_name.get_or_insert_with(|| APISERVER_TLS_NAME.to_owned());
         }
-        let ping = if config.others.is_empty() { PING } else { PING_WITH_FAILOVER };
-        (settings.http2, settings.connect_timeout) = (true, ping.max(HANDSHAKE));
+        let ping = if config.others.is_empty() { PING_INTERVAL } else { PING_WITH_FAILOVER };
+        (settings.http2, settings.connect_timeout) = (true, ping.max(MIN_CONNECT_TIMEOUT));
         settings
             .builder
             .http2_keep_alive_interval(ping)
@@ -80,14 +80,14 @@ impl State {
         Ok(Self { config, first_server, since: Instant::now(), template, connections: Connections::new() })
     }
 
-    fn open_stream(&mut self) -> (Arc<Transport>, Stream) {
-        self.connections.open_stream(|| Arc::new(self.template.fork()))
+    fn open_stream(&mut self) -> (Arc<Transport>, StreamGuard) {
+        self.connections.open_stream(|| Arc::new(self.template.with_new_connections()))
     }
 }
 
 impl Pool {
     /// Creates a pool that reloads the files that the configuration was read from.
-    pub fn new(mut config: Kubeconfig, restrict: Restrict) -> anyhow::Result<Self> {
+    pub fn new(mut config: Kubeconfig, restrict: KubeconfigFilter) -> anyhow::Result<Self> {
         let files = config.files.clone();
         restrict(&mut config);
         let pool = Arc::new(Mutex::new(State::new(config, 0)?));
@@ -119,7 +119,7 @@ impl Pool {
             self.fail_over();
         }
         let keep_stream = move |error: hyper::Error| {
-            let _open: &Stream = &stream;
+            let _open: &StreamGuard = &stream;
             error
         };
         Ok(response?.map(|body| body.map_err(keep_stream).boxed()))
@@ -136,7 +136,7 @@ impl Pool {
     }
 }
 
-fn reload(path: &std::path::Path, restrict: Restrict, state: &Mutex<State>) -> anyhow::Result<()> {
+fn reload(path: &std::path::Path, restrict: KubeconfigFilter, state: &Mutex<State>) -> anyhow::Result<()> {
     let server = state.lock().config.server.clone();
     let mut new = if path.is_dir() { crate::in_cluster::load(path, server)? } else { kubeconfig::read(path)? };
     restrict(&mut new);

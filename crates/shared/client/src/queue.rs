@@ -92,11 +92,11 @@ impl<T: Clone + Eq + Hash + Send + 'static> Default for Queue<T> {
 impl<T: Clone + Eq + Hash + Send + 'static> Queue<T> {
     /// Creates a queue with a single lane.
     pub fn new() -> Self {
-        Self::in_lanes(|_| "")
+        Self::with_fair_lanes(|_| "")
     }
 
     /// Creates a queue in which `lane` returns the lane of each key.
-    pub fn in_lanes(lane: fn(&T) -> &str) -> Self {
+    pub fn with_fair_lanes(lane: fn(&T) -> &str) -> Self {
         let inner = Inner {
             ready: Lanes::new(lane),
             backlog: Backlog::new(lane),
@@ -118,18 +118,18 @@ impl<T: Clone + Eq + Hash + Send + 'static> Queue<T> {
 
     /// Collects the keys added before [`Self::run`] in a backlog, which is then served alternately with new keys.
     #[must_use]
-    pub fn held(self) -> Self {
+    pub fn with_startup_backlog(self) -> Self {
         self.inner.lock().is_held = true;
         self
     }
 
     /// While `shared_workers` keys are being processed, only lanes without an active key get a further worker.
-    pub fn limit_lanes(&self, shared_workers: usize) {
+    pub fn limit_workers_per_lane(&self, shared_workers: usize) {
         self.inner.lock().shared_workers = shared_workers;
     }
 
     /// Returns the size of the backlog, or `None` if the queue has no [backlog](Self::with_startup_backlog).
-    pub fn held_keys(&self) -> Option<usize> {
+    pub fn backlog_len(&self) -> Option<usize> {
         let inner = self.inner.lock();
         inner.is_held.then(|| inner.backlog.len())
     }
@@ -153,7 +153,7 @@ impl<T: Clone + Eq + Hash + Send + 'static> Queue<T> {
         self.inner.lock().depth()
     }
 
-    pub fn waited(&self, key: &T) -> Option<Duration> {
+    pub fn time_in_queue(&self, key: &T) -> Option<Duration> {
         self.inner.lock().active.get(key).map(|work| work.waited)
     }
 
@@ -220,27 +220,27 @@ impl<T: Clone + Eq + Hash + Send + 'static> Queue<T> {
         F: Fn(T) -> Fut + Clone + Send + 'static,
         Fut: Future<Output = Outcome> + Send,
     {
-        self.inner.lock().release();
+        self.inner.lock().release_backlog();
         let mut tasks = tokio::task::JoinSet::new();
         for _ in 0..workers {
-            let Some(mut key) = self.next_until(token).await else { break };
+            let Some(mut key) = self.next_until_cancelled(token).await else { break };
             let (queue, token, work) = (self.clone(), token.clone(), work.clone());
             tasks.spawn(async move {
                 loop {
                     let outcome = work(key.clone());
-                    queue.complete(key, outcome).await;
-                    let Some(next) = queue.next_until(&token).await else { return };
+                    queue.process_key(key, outcome).await;
+                    let Some(next) = queue.next_until_cancelled(&token).await else { return };
                     key = next;
                 }
             });
         }
         if self.inner.lock().max_temporary_workers > 0 {
-            self.run_overflow(workers, token, work).await;
+            self.run_temporary_workers(workers, token, work).await;
         }
         while tasks.join_next().await.is_some() {}
     }
 
-    async fn complete(&self, key: T, work: impl Future<Output = Outcome>) {
+    async fn process_key(&self, key: T, work: impl Future<Output = Outcome>) {
         // Without this, a few objects that trigger a panic would silently terminate all workers.
         let outcome = AssertUnwindSafe(work).catch_unwind().await;
         self.finish(key, outcome.unwrap_or(Outcome::Retry));
@@ -248,7 +248,7 @@ impl<T: Clone + Eq + Hash + Send + 'static> Queue<T> {
         tokio::task::yield_now().await;
     }
 
-    async fn next_until(&self, token: &CancellationToken) -> Option<T> {
+    async fn next_until_cancelled(&self, token: &CancellationToken) -> Option<T> {
         tokio::select! { biased; () = token.cancelled() => None, key = self.next() => Some(key) }
     }
 }
@@ -267,9 +267,9 @@ impl<T: Clone + Eq + Hash> Inner<T> {
         if self.is_held { 0 } else { self.ready.len() + self.backlog.len() }
     }
 
-    fn release(&mut self) {
+    fn release_backlog(&mut self) {
         if std::mem::take(&mut self.is_held) {
-            self.backlog.close();
+            self.backlog.start_serving();
         }
     }
 
@@ -384,7 +384,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn lanes_take_turns() {
-        let queue = Queue::in_lanes(|key: &&'static str| &key[..1]);
+        let queue = Queue::with_fair_lanes(|key: &&'static str| &key[..1]);
         ["a1", "a2", "a3", "b1", "c1", "b2"].into_iter().for_each(|key| queue.add(key));
         tokio::time::advance(Duration::from_secs(2)).await;
         let mut order = Vec::new();
@@ -392,7 +392,7 @@ mod tests {
             order.push(queue.next().await);
         }
         assert_eq!(order, ["a1", "b1", "c1", "a2", "b2", "a3"]);
-        assert_eq!((queue.waited(&"a3"), queue.active_durations().len()), (Some(Duration::from_secs(2)), 6));
+        assert_eq!((queue.time_in_queue(&"a3"), queue.active_durations().len()), (Some(Duration::from_secs(2)), 6));
     }
 
     #[tokio::test(start_paused = true)]
@@ -426,10 +426,10 @@ mod tests {
 
     #[test]
     fn a_backlog_is_served_from_its_end_and_holds_up_no_news() {
-        let queue = Queue::new().held();
+        let queue = Queue::new().with_startup_backlog();
         [1, 2, 3, 4, 5, 1].into_iter().for_each(|key| queue.add(key));
-        assert_eq!((queue.depth(), queue.held_keys()), (0, Some(5)));
-        queue.inner.lock().release();
+        assert_eq!((queue.depth(), queue.backlog_len()), (0, Some(5)));
+        queue.inner.lock().release_backlog();
         [6, 2].into_iter().for_each(|key| queue.add(key));
         assert_eq!(queue.depth(), 6);
         assert_eq!(Vec::from_iter(std::iter::from_fn(|| queue.inner.lock().pop_next())), [1, 6, 5, 2, 4, 3]);
@@ -437,31 +437,31 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn most_of_a_backlog_waits_a_moment() {
-        let (queue, begun) = (Queue::new().held(), Instant::now());
+        let (queue, begun) = (Queue::new().with_startup_backlog(), Instant::now());
         (0..100).for_each(|key| queue.add(key));
-        queue.inner.lock().release();
+        queue.inner.lock().release_backlog();
         for nth in 0..100 {
             tokio::time::timeout(RETRY_MAX, queue.next()).await.expect("a key");
-            assert_eq!(begun.elapsed() < backlog::HEAD_START, nth < backlog::LATEST);
+            assert_eq!(begun.elapsed() < backlog::OLDER_KEYS_DELAY, nth < backlog::IMMEDIATE_KEYS);
         }
     }
 
     #[tokio::test(start_paused = true)]
     async fn what_was_delayed_gets_no_head_start() {
-        let (queue, begun) = (Queue::new().held(), Instant::now());
+        let (queue, begun) = (Queue::new().with_startup_backlog(), Instant::now());
         queue.add("urgent");
         ["urgent", "delayed"].into_iter().for_each(|key| queue.add_after(key, RETRY_MAX));
-        queue.inner.lock().release();
+        queue.inner.lock().release_backlog();
         assert_eq!((queue.next().await, begun.elapsed()), ("urgent", Duration::ZERO));
-        assert_eq!((queue.next().await, begun.elapsed()), ("delayed", backlog::HEAD_START));
+        assert_eq!((queue.next().await, begun.elapsed()), ("delayed", backlog::OLDER_KEYS_DELAY));
     }
 
     #[test]
     fn a_lane_that_has_its_share_is_passed_over() {
-        let queue = Queue::in_lanes(|key: &&'static str| &key[..1]).held();
-        queue.limit_lanes(1);
+        let queue = Queue::with_fair_lanes(|key: &&'static str| &key[..1]).with_startup_backlog();
+        queue.limit_workers_per_lane(1);
         ["c1", "b1", "a2", "a1"].into_iter().for_each(|key| queue.add(key));
-        queue.inner.lock().release();
+        queue.inner.lock().release_backlog();
         queue.add("a3");
         let taken = || Vec::from_iter(std::iter::from_fn(|| queue.inner.lock().pop_next()));
         assert_eq!(taken(), ["a1", "b1", "c1"]);
@@ -473,8 +473,8 @@ mod tests {
 
     #[test]
     fn beyond_the_shared_workers_a_lane_gets_one() {
-        let queue = Queue::in_lanes(|key: &&'static str| &key[..1]);
-        queue.limit_lanes(2);
+        let queue = Queue::with_fair_lanes(|key: &&'static str| &key[..1]);
+        queue.limit_workers_per_lane(2);
         let taken = |keys: [&'static str; 3]| {
             keys.into_iter().for_each(|key| queue.add(key));
             std::iter::from_fn(|| queue.inner.lock().pop_next()).count()

@@ -17,26 +17,26 @@ pub struct Args {
 }
 
 impl Args {
-    pub fn rate(&self) -> Option<Rate> {
+    pub fn rate(&self) -> Option<RateLimiter> {
         let qps = self.kube_api_qps.filter(|qps| *qps > 0.0)?;
-        Some(Rate::new(qps, self.kube_api_burst.unwrap_or(qps.ceil() as usize)))
+        Some(RateLimiter::new(qps, self.kube_api_burst.unwrap_or(qps.ceil() as usize)))
     }
 }
 
 /// A rate limiter that admits one request every `1/qps` seconds, with bursts of up to `burst` requests.
 #[derive(Debug)]
-pub struct Rate {
+pub struct RateLimiter {
     interval: Duration,
     burst_credit: Duration,
     next: Mutex<Instant>,
 }
 
-impl Rate {
+impl RateLimiter {
     pub fn new(qps: f64, burst: usize) -> Self {
         let interval = Duration::from_secs_f64((1.0 / qps).min(86_400.0));
         let burst_credit = interval.saturating_mul(u32::try_from(burst.saturating_sub(1)).unwrap_or(u32::MAX));
         let next = Instant::now().checked_sub(burst_credit).unwrap_or_else(Instant::now);
-        Rate { interval, burst_credit, next: Mutex::new(next) }
+        RateLimiter { interval, burst_credit, next: Mutex::new(next) }
     }
 
     /// Waits until the next request is allowed.
@@ -59,7 +59,7 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn a_burst_then_the_rate() {
         tokio::time::advance(Duration::from_secs(60)).await;
-        let rate = Rate::new(10.0, 5);
+        let rate = RateLimiter::new(10.0, 5);
         let start = Instant::now();
         let mut times = Vec::new();
         for _ in 0..8 {

@@ -17,13 +17,13 @@ use kube::{Client, Resource};
 use parking_lot::Mutex;
 use tokio::runtime::Handle;
 
-use self::backlog::{Backlog, Lane, Queued};
-use self::pending::Pending;
+use self::backlog::{Backlog, Lane, QueuedEvent};
+use self::pending::PendingEventCount;
 use self::writer::Writer;
 use crate::metrics::count_dropped_events;
 
 /// The unwritten Events of all recorders, including those that were dropped at the end of a leader's term.
-static PENDING: LazyLock<Pending> = LazyLock::new(Pending::default);
+static PENDING: LazyLock<PendingEventCount> = LazyLock::new(PendingEventCount::default);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Type {
@@ -57,7 +57,7 @@ pub struct Recorder {
 struct Shared {
     writer: Writer,
     backlog: Mutex<Backlog>,
-    pending: Pending,
+    pending: PendingEventCount,
     runtime: Handle,
 }
 
@@ -75,7 +75,7 @@ impl Recorder {
         Self::with_pending(Writer::new(client, source), PENDING.clone())
     }
 
-    fn with_pending(writer: Writer, pending: Pending) -> Self {
+    fn with_pending(writer: Writer, pending: PendingEventCount) -> Self {
         Self { shared: Arc::new(Shared { writer, backlog: Mutex::default(), pending, runtime: Handle::current() }) }
     }
 
@@ -91,13 +91,13 @@ impl Recorder {
         message: String,
         action: Option<Action>,
     ) {
-        let event = Queued::new(about, kind, reason, &message, action.as_ref());
+        let event = QueuedEvent::new(about, kind, reason, &message, action.as_ref());
         self.shared.pending.add();
         let pushed = self.shared.backlog.lock().push(about, event);
         match pushed {
             Ok(Some(lane)) => drop(self.shared.runtime.spawn(self.shared.clone().drain(lane))),
             Ok(None) => {}
-            Err(backlog::Full) => {
+            Err(backlog::BacklogFull) => {
                 self.shared.pending.remove();
                 count_dropped_events(kind.name(), 1);
                 tracing::warn!(reason, "dropped Event because the event queue is full");

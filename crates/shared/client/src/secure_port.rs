@@ -16,9 +16,9 @@ use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::server::ResolvesServerCert;
 use rustls::sign::{CertifiedKey, SingleCertAndKey};
 
-/// Flags without effect, for [`daemon::flags::ignored_flags`]. This port trusts no front proxy, caches no reviews, and
+/// Flags without effect, for [`daemon::flags::ignored`]. This port trusts no front proxy, caches no reviews, and
 /// reads no configuration from the cluster.
-pub const IGNORED: &[(&str, &[&str])] = &[
+pub const IGNORED_SERVING_FLAGS: &[(&str, &[&str])] = &[
     ("authentication-skip-lookup", &["true", "false"]),
     ("authentication-token-webhook-cache-ttl", &[]),
     ("authentication-tolerate-lookup-failure", &["true", "false"]),
@@ -37,8 +37,8 @@ pub const IGNORED: &[(&str, &[&str])] = &[
     ("requestheader-username-headers", &[]),
 ];
 
-/// Upstream's flags for features that this port lacks, for [`daemon::flags::refused_flags`].
-pub const REFUSED: &[(&str, &[&str], &str)] = &[
+/// Upstream's flags for features that this port lacks, for [`daemon::flags::refused`].
+pub const REFUSED_SERVING_FLAGS: &[(&str, &[&str], &str)] = &[
     ("http2-max-streams-per-connection", &["0"], "the stream limits of the secure port are fixed"),
     ("tls-sni-cert-key", &[], "the secure port has one certificate; use --tls-cert-file"),
 ];
@@ -99,14 +99,14 @@ impl Args {
         if port == 0 {
             return Ok(());
         }
-        self.delegation.install(health, name)?;
-        health.open(self.authorization_always_allow_paths.clone());
+        self.delegation.install_authorizer(health, name)?;
+        health.allow_anonymous(self.authorization_always_allow_paths.clone());
         crate::metrics::register(health.metrics());
         let dir = self.cert_dir.as_deref().filter(|dir| !dir.is_empty());
         let certificate: Arc<dyn ResolvesServerCert> = match (&self.tls_cert_file, &self.tls_private_key_file, dir) {
             (Some(cert), Some(key), _) => ReloadingCert::load(cert, key)?,
             (_, _, Some(dir)) => {
-                let files = ensure_files(Path::new(dir), name, self.bind_address);
+                let files = ensure_cert_files(Path::new(dir), name, self.bind_address);
                 let [cert, key] = files.with_context(|| format!("--cert-dir: cannot create a certificate in {dir}"))?;
                 ReloadingCert::load(&cert, &key)?
             }
@@ -116,7 +116,7 @@ impl Args {
         };
         let clients = self.client_ca_file.as_deref().map_or(ClientAuth::None, ClientAuth::Optional);
         let alpn: &[&str] = if self.disable_http2_serving { &["http/1.1"] } else { &["h2", "http/1.1"] };
-        let config = tls::server_config_under(&self.tls_policy.policy()?, certificate, clients, alpn)?;
+        let config = tls::server_config_with_policy(&self.tls_policy.policy()?, certificate, clients, alpn)?;
         let listener =
             health::BoundSocket::with_port_sharing((self.bind_address, port).into(), self.permit_port_sharing)?
                 .listen()?;
@@ -126,11 +126,11 @@ impl Args {
 }
 
 /// Returns the paths of the certificate and key in `dir`, and generates them if both are missing.
-fn ensure_files(dir: &Path, name: &str, address: IpAddr) -> anyhow::Result<[PathBuf; 2]> {
+fn ensure_cert_files(dir: &Path, name: &str, address: IpAddr) -> anyhow::Result<[PathBuf; 2]> {
     let paths = ["crt", "key"].map(|extension| dir.join(format!("{name}.{extension}")));
     if !paths.iter().any(|path| path.exists()) {
         std::fs::create_dir_all(dir)?;
-        for ((path, pem), mode) in paths.iter().zip(generate(name, address)?).zip([0o644, 0o600]) {
+        for ((path, pem), mode) in paths.iter().zip(generate_cert_and_key(name, address)?).zip([0o644, 0o600]) {
             let mut file = std::fs::File::options().write(true).create_new(true).mode(mode).open(path)?;
             file.write_all(pem.as_bytes())?;
             file.sync_all()?;
@@ -140,7 +140,7 @@ fn ensure_files(dir: &Path, name: &str, address: IpAddr) -> anyhow::Result<[Path
 }
 
 /// Returns a certificate followed by its new CA, and its key, in PEM.
-fn generate(name: &str, address: IpAddr) -> anyhow::Result<[String; 2]> {
+fn generate_cert_and_key(name: &str, address: IpAddr) -> anyhow::Result<[String; 2]> {
     let now = jiff::Timestamp::now();
     let ca = pki::Authority::create(&format!("{name}-ca"), now)?;
     let names = vec!["localhost".into(), "127.0.0.1".into(), "::1".into(), address.to_string()];
@@ -150,7 +150,7 @@ fn generate(name: &str, address: IpAddr) -> anyhow::Result<[String; 2]> {
 
 /// Generates a certificate in memory. It suffices for probes, which do not verify it.
 fn self_signed(name: &str, address: IpAddr) -> anyhow::Result<SingleCertAndKey> {
-    let [cert, key] = generate(name, address)?;
+    let [cert, key] = generate_cert_and_key(name, address)?;
     let chain = CertificateDer::pem_slice_iter(cert.as_bytes()).collect::<Result<Vec<_>, _>>()?;
     let key = PrivateKeyDer::from_pem_slice(key.as_bytes())?;
     Ok(CertifiedKey::from_der(chain, key, &tls::provider())?.into())
@@ -168,7 +168,7 @@ mod tests {
         use std::os::unix::fs::MetadataExt as _;
         let dir = std::env::temp_dir().join(format!("cert-dir-{}", std::process::id()));
         let [first, second] = [(); 2].map(|()| {
-            let [_, key] = super::ensure_files(&dir, "test", [127, 0, 0, 1].into()).expect("written");
+            let [_, key] = super::ensure_cert_files(&dir, "test", [127, 0, 0, 1].into()).expect("written");
             (std::fs::read(&key).expect("a key"), key.metadata().expect("a key").mode() & 0o777)
         });
         std::fs::remove_dir_all(dir).expect("removed");

@@ -25,18 +25,18 @@ struct Rules {
 }
 
 impl Rules {
-    fn wrap<T>(self, inner: T) -> Skipping<T> {
-        Skipping { inner, rules: self }
+    fn wrap<T>(self, inner: T) -> FieldSkipper<T> {
+        FieldSkipper { inner, rules: self }
     }
 }
 
 /// Wraps each of serde's deserializers, visitors and accessors, to pass the rules to nested values.
-struct Skipping<T> {
+struct FieldSkipper<T> {
     inner: T,
     rules: Rules,
 }
 
-impl<'de, D: Deserializer<'de>> Deserializer<'de> for Skipping<D> {
+impl<'de, D: Deserializer<'de>> Deserializer<'de> for FieldSkipper<D> {
     type Error = D::Error;
 
     fn deserialize_struct<V: Visitor<'de>>(
@@ -84,7 +84,7 @@ impl<'de, D: Deserializer<'de>> Deserializer<'de> for Skipping<D> {
     }
 }
 
-impl<'de, V: Visitor<'de>> Visitor<'de> for Skipping<V> {
+impl<'de, V: Visitor<'de>> Visitor<'de> for FieldSkipper<V> {
     type Value = V::Value;
 
     fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -116,7 +116,7 @@ impl<'de, V: Visitor<'de>> Visitor<'de> for Skipping<V> {
 #[serde(transparent)]
 struct Name<'a>(#[serde(borrow)] Cow<'a, str>);
 
-impl<'de, A: MapAccess<'de>> MapAccess<'de> for Skipping<A> {
+impl<'de, A: MapAccess<'de>> MapAccess<'de> for FieldSkipper<A> {
     type Error = A::Error;
 
     fn next_key_seed<S: DeserializeSeed<'de>>(&mut self, seed: S) -> Result<Option<S::Value>, A::Error> {
@@ -134,7 +134,7 @@ impl<'de, A: MapAccess<'de>> MapAccess<'de> for Skipping<A> {
     }
 }
 
-impl<'de, A: SeqAccess<'de>> SeqAccess<'de> for Skipping<A> {
+impl<'de, A: SeqAccess<'de>> SeqAccess<'de> for FieldSkipper<A> {
     type Error = A::Error;
 
     fn next_element_seed<S: DeserializeSeed<'de>>(&mut self, seed: S) -> Result<Option<S::Value>, A::Error> {
@@ -142,7 +142,7 @@ impl<'de, A: SeqAccess<'de>> SeqAccess<'de> for Skipping<A> {
     }
 }
 
-impl<'de, S: DeserializeSeed<'de>> DeserializeSeed<'de> for Skipping<S> {
+impl<'de, S: DeserializeSeed<'de>> DeserializeSeed<'de> for FieldSkipper<S> {
     type Value = S::Value;
 
     fn deserialize<D: Deserializer<'de>>(self, value: D) -> Result<S::Value, D::Error> {

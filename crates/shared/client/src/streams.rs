@@ -8,7 +8,7 @@ const STREAMS_PER_CONNECTION: usize = 200;
 const MAX_CONNECTIONS: usize = 32;
 
 /// Counts as an open stream until it is dropped.
-pub(crate) struct Stream {
+pub(crate) struct StreamGuard {
     _count: Arc<()>,
 }
 
@@ -22,7 +22,7 @@ impl<C: Clone> Connections<C> {
     }
 
     /// Returns the first connection with room for another stream. Calls `connect` if all are full.
-    pub(crate) fn open_stream(&mut self, connect: impl FnOnce() -> C) -> (C, Stream) {
+    pub(crate) fn open_stream(&mut self, connect: impl FnOnce() -> C) -> (C, StreamGuard) {
         let streams = |index: &usize| Arc::strong_count(&self.0[*index].1) - 1;
         let all = 0..self.0.len();
         let with_room = all.clone().find(|index| streams(index) < STREAMS_PER_CONNECTION);
@@ -32,7 +32,7 @@ impl<C: Clone> Connections<C> {
             self.0.len() - 1
         });
         let (connection, count) = &self.0[index];
-        (connection.clone(), Stream { _count: count.clone() })
+        (connection.clone(), StreamGuard { _count: count.clone() })
     }
 }
 
@@ -44,7 +44,8 @@ mod tests {
     fn connections_are_added_when_full_up_to_a_limit() {
         let (mut connections, mut names) = (Connections::new(), 0..);
         let mut open = || connections.open_stream(|| names.next().expect("endless"));
-        let mut streams: Vec<(usize, Stream)> = (0..STREAMS_PER_CONNECTION * MAX_CONNECTIONS).map(|_| open()).collect();
+        let mut streams: Vec<(usize, StreamGuard)> =
+            (0..STREAMS_PER_CONNECTION * MAX_CONNECTIONS).map(|_| open()).collect();
         assert!(streams.iter().enumerate().all(|(nth, (name, _))| *name == nth / STREAMS_PER_CONNECTION));
         let beyond = [open(), open()];
         assert_eq!([beyond[0].0, beyond[1].0], [0, 1]);

@@ -81,7 +81,7 @@ pub fn socket_path(endpoint: &str) -> Result<PathBuf> {
 
 /// Records every completed call, for metrics.
 pub trait Observer: Send + Sync {
-    fn called(&self, call: &'static str, took: Duration, has_failed: bool);
+    fn record_call(&self, call: &'static str, took: Duration, has_failed: bool);
 }
 
 /// Cheap to clone; all clones share one HTTP/2 connection.
@@ -169,7 +169,7 @@ impl Client {
         let (began, result) = (Instant::now(), tokio::time::timeout(limit, reply).await);
         let result = result.unwrap_or_else(|_| Err(tonic::Status::deadline_exceeded("context deadline exceeded")));
         let has_failed = result.as_ref().is_err_and(|status| status.code() != Code::NotFound);
-        self.observer.iter().for_each(|observer| observer.called(name, began.elapsed(), has_failed));
+        self.observer.iter().for_each(|observer| observer.record_call(name, began.elapsed(), has_failed));
         result.map(tonic::Response::into_inner).map_err(|status| rpc_error(name, status))
     }
 
@@ -236,7 +236,7 @@ impl Client {
         let seconds = i64::try_from(timeout.as_secs()).unwrap_or(i64::MAX);
         let mut request =
             Request::new(ExecSyncRequest { container_id: container_id.to_owned(), cmd, timeout: seconds });
-        let limit = exec_limit(timeout);
+        let limit = exec_call_timeout(timeout);
         request.set_timeout(limit);
         let mut service = self.runtime.clone();
         let sent = self.send("exec_sync", request, |request| service.exec_sync(request).boxed());
@@ -261,7 +261,7 @@ fn start_span(name: &'static str, metadata: &mut tonic::metadata::MetadataMap) -
     Some(span.with("rpc.system", "grpc"))
 }
 
-fn exec_limit(timeout: Duration) -> Duration {
+fn exec_call_timeout(timeout: Duration) -> Duration {
     if timeout.is_zero() { Duration::from_secs(MAX_WAIT_SECONDS.unsigned_abs()) } else { timeout + CALL_TIMEOUT }
 }
 
@@ -282,7 +282,7 @@ mod tests {
 
     #[test]
     fn a_command_without_a_timeout_takes_its_time() {
-        assert!(exec_limit(Duration::ZERO).as_secs() > 86_400);
-        assert_eq!(exec_limit(Duration::from_secs(1)).as_secs(), 121);
+        assert!(exec_call_timeout(Duration::ZERO).as_secs() > 86_400);
+        assert_eq!(exec_call_timeout(Duration::from_secs(1)).as_secs(), 121);
     }
 }

@@ -9,7 +9,7 @@ pub enum Event {
 
 /// An API that provides events. A runtime may have both, one or neither (docs/design/node.md).
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Source {
+pub enum EventSource {
     Cri,
     Containerd,
 }

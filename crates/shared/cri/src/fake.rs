@@ -5,7 +5,7 @@ use std::any::Any;
 use futures::future::BoxFuture;
 use futures::stream::BoxStream;
 
-use crate::events::{Event, Source};
+use crate::events::{Event, EventSource};
 
 /// A request or response type of the `v1` module.
 pub type Message = Box<dyn Any + Send>;
@@ -16,5 +16,5 @@ pub trait FakeRuntime: Send + Sync {
     fn call(&self, name: &'static str, request: Message) -> BoxFuture<'static, tonic::Result<Message>>;
 
     /// Opens a stream of container events.
-    fn subscribe(&self, source: Source) -> tonic::Result<BoxStream<'static, Event>>;
+    fn subscribe(&self, source: EventSource) -> tonic::Result<BoxStream<'static, Event>>;
 }

@@ -12,7 +12,7 @@ use crate::client::{CALL_TIMEOUT, Client, Error, Result};
 use crate::subscription::CRI_NAMESPACE;
 
 /// The label that protects a snapshot from containerd's garbage collection.
-const ROOT_LABEL: &str = "containerd.io/gc.root";
+const GC_ROOT_LABEL: &str = "containerd.io/gc.root";
 
 /// Makes a request in the namespace that CRI uses.
 pub(crate) fn in_cri_namespace<T>(message: T) -> Request<T> {
@@ -23,13 +23,13 @@ pub(crate) fn in_cri_namespace<T>(message: T) -> Request<T> {
 
 /// Creates a read-only view of `parent`, the chain ID of an image's layers, and returns its mounts. The view exists
 /// until [`remove`] is called.
-pub async fn view(client: &Client, snapshotter: &str, key: &str, parent: &str) -> Result<Vec<Mount>> {
+pub async fn create_view(client: &Client, snapshotter: &str, key: &str, parent: &str) -> Result<Vec<Mount>> {
     let mut service = SnapshotsClient::new(client.channel());
     let request = ViewSnapshotRequest {
         snapshotter: snapshotter.to_owned(),
         key: key.to_owned(),
         parent: parent.to_owned(),
-        labels: HashMap::from([(ROOT_LABEL.to_owned(), "true".to_owned())]),
+        labels: HashMap::from([(GC_ROOT_LABEL.to_owned(), "true".to_owned())]),
     };
     let viewed = client.call("view_snapshot", CALL_TIMEOUT, Box::pin(service.view(in_cri_namespace(request)))).await;
     match viewed {

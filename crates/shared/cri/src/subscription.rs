@@ -11,7 +11,7 @@ use prost::Message;
 use tonic::Streaming;
 
 use crate::client::Client;
-use crate::events::{Event, Source};
+use crate::events::{Event, EventSource};
 use crate::v1::{ContainerEventType, GetEventsRequest};
 
 /// The containerd namespace CRI keeps everything in.
@@ -19,11 +19,11 @@ pub(crate) const CRI_NAMESPACE: &str = "k8s.io";
 
 /// Subscribes to events. The stream ends with the connection, and the caller must then resubscribe. A runtime may not
 /// respond until its first event.
-pub async fn subscribe(client: &Client, source: Source) -> Result<BoxStream<'static, Event>, tonic::Status> {
+pub async fn subscribe(client: &Client, source: EventSource) -> Result<BoxStream<'static, Event>, tonic::Status> {
     if let Some(fake) = &client.fake {
         return fake.subscribe(source);
     }
-    if source == Source::Cri {
+    if source == EventSource::Cri {
         let stream = client.runtime.clone().get_container_events(GetEventsRequest {}).await?;
         return Ok(filter_events(stream.into_inner(), |event| {
             let has_stopped = event.container_event_type() == ContainerEventType::ContainerStoppedEvent;

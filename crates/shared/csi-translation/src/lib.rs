@@ -12,4 +12,4 @@ mod translate;
 
 pub use self::plugin::Plugin;
 pub use self::source::{Error, source};
-pub use self::translate::{inline, persistent};
+pub use self::translate::{inline, translate_pv};

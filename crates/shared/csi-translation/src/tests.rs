@@ -1,7 +1,7 @@
 use k8s_openapi::api::core::v1::{PersistentVolume, Volume};
 use serde_json::{Value, from_value, json};
 
-use crate::translate::{inline, persistent};
+use crate::translate::{inline, translate_pv};
 
 /// Each line has a PV or a pod's volume, and the spec that upstream v1.36 translates it to, or null for an error.
 #[test]
@@ -10,7 +10,7 @@ fn translations_match_upstream() {
         let mut case: Value = serde_json::from_str(line).expect("JSON");
         let translated = if case["pv"].is_object() {
             let volume: PersistentVolume = from_value(case["pv"].take()).expect("a PV");
-            persistent(&volume).map(|volume| volume.into_owned().spec)
+            translate_pv(&volume).map(|volume| volume.into_owned().spec)
         } else {
             inline(&from_value(case["inline"].take()).expect("a volume"), "ns")
         };
@@ -22,6 +22,6 @@ fn translations_match_upstream() {
 #[test]
 fn other_volumes_are_not_translated() {
     let volume: PersistentVolume = from_value(json!({"spec": {"hostPath": {"path": "/a"}}})).expect("a PV");
-    assert_eq!(persistent(&volume).as_deref(), Ok(&volume));
+    assert_eq!(translate_pv(&volume).as_deref(), Ok(&volume));
     assert_eq!(inline(&Volume::default(), "ns"), Ok(None));
 }

@@ -33,16 +33,16 @@ pub fn translate(plugin: Plugin, metadata: &ObjectMeta, spec: &mut PersistentVol
     let (zone, region) = in_affinity.or(in_labels).unwrap_or(keys[0]);
     if plugin == Plugin::Vsphere {
         for (from, to) in [(zone, driver_zone), (region, "topology.csi.vmware.com/region")] {
-            if !rename(spec, from, to) {
-                require(spec, to, label(metadata, from).into_iter());
+            if !rename_affinity_key(spec, from, to) {
+                add_requirement(spec, to, label(metadata, from).into_iter());
             }
         }
         return;
     }
-    if !rename(spec, zone, driver_zone) {
-        require(spec, driver_zone, label(metadata, zone).unwrap_or_default().split(ZONE_SEPARATOR));
+    if !rename_affinity_key(spec, zone, driver_zone) {
+        add_requirement(spec, driver_zone, label(metadata, zone).unwrap_or_default().split(ZONE_SEPARATOR));
     }
-    rename(spec, region, REGION);
+    rename_affinity_key(spec, region, REGION);
 }
 
 fn requirements(spec: &mut PersistentVolumeSpec) -> impl Iterator<Item = &mut NodeSelectorRequirement> {
@@ -51,14 +51,14 @@ fn requirements(spec: &mut PersistentVolumeSpec) -> impl Iterator<Item = &mut No
 }
 
 /// Renames a key if the node affinity lists values for it, and returns whether it did.
-fn rename(spec: &mut PersistentVolumeSpec, from: &str, to: &str) -> bool {
+fn rename_affinity_key(spec: &mut PersistentVolumeSpec, from: &str, to: &str) -> bool {
     let is_used = requirements(spec).any(|it| it.key == from && it.values.as_ref().is_some_and(|all| !all.is_empty()));
     requirements(spec).filter(|it| is_used && it.key == from).for_each(|it| to.clone_into(&mut it.key));
     is_used
 }
 
 /// Adds a requirement to every term, unless there are no values.
-fn require<'a>(spec: &mut PersistentVolumeSpec, key: &str, values: impl Iterator<Item = &'a str>) {
+fn add_requirement<'a>(spec: &mut PersistentVolumeSpec, key: &str, values: impl Iterator<Item = &'a str>) {
     let values = BTreeSet::from_iter(values.filter(|value| !value.is_empty()).map(str::to_owned));
     if values.is_empty() {
         return;

@@ -15,7 +15,7 @@ use crate::topology;
 /// # Errors
 ///
 /// Fails if the driver cannot serve the volume.
-pub fn persistent(volume: &PersistentVolume) -> Result<Cow<'_, PersistentVolume>, Error> {
+pub fn translate_pv(volume: &PersistentVolume) -> Result<Cow<'_, PersistentVolume>, Error> {
     let Some(plugin) = Plugin::of_pv(volume) else { return Ok(Cow::Borrowed(volume)) };
     let mut spec = PersistentVolumeSpec {
         csi: source(volume)?.map(Cow::into_owned),
@@ -80,5 +80,5 @@ pub fn inline(volume: &Volume, namespace: &str) -> Result<Option<PersistentVolum
     };
     let mut equivalent = PersistentVolume { spec: Some(spec), ..PersistentVolume::default() };
     equivalent.metadata.name = Some(volume.name.clone());
-    Ok(persistent(&equivalent)?.into_owned().spec)
+    Ok(translate_pv(&equivalent)?.into_owned().spec)
 }

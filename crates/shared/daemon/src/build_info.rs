@@ -7,20 +7,21 @@ use std::sync::LazyLock;
 /// The Coxswain release, such as `0.2.0`.
 pub const RELEASE: &str = env!("CARGO_PKG_VERSION");
 
-const STAMP_BYTES: usize = 64;
+const COMMIT_STAMP_BYTES: usize = 64;
 const SHORT_HASH_DIGITS: usize = 12;
 
 /// The commit, padded with spaces.
 #[allow(unsafe_code)]
 // SAFETY: the section holds only this array, and has no meaning to the linker or loader.
 #[unsafe(link_section = ".coxswain.commit")]
-static STAMP: [u8; STAMP_BYTES] = [b' '; STAMP_BYTES];
+static COMMIT_STAMP: [u8; COMMIT_STAMP_BYTES] = [b' '; COMMIT_STAMP_BYTES];
 
 /// The full commit hash, followed by `-dirty` if the tree had changes. `None` unless the program was packaged.
 #[allow(unsafe_code)]
 pub fn commit() -> Option<&'static str> {
     // SAFETY: the pointer is to an initialized static. A volatile read keeps the compiler from assuming its value.
-    static BYTES: LazyLock<[u8; STAMP_BYTES]> = LazyLock::new(|| unsafe { (&raw const STAMP).read_volatile() });
+    static BYTES: LazyLock<[u8; COMMIT_STAMP_BYTES]> =
+        LazyLock::new(|| unsafe { (&raw const COMMIT_STAMP).read_volatile() });
     parse(&*BYTES)
 }
 

@@ -22,7 +22,7 @@ use crate::crypto::PROVIDER;
 const MAX_INTERMEDIATES: u32 = 6;
 
 /// Limits the work for one chain, because the peer chooses the intermediates.
-const MAX_SIGNATURES: u32 = 100;
+const MAX_SIGNATURE_CHECKS: u32 = 100;
 
 /// The role in which a peer presents a certificate.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -38,12 +38,12 @@ pub struct CaBundle(Vec<CertificateDer<'static>>);
 
 impl CaBundle {
     pub fn new(trusted: Vec<CertificateDer<'static>>) -> Result<CaBundle, Error> {
-        trusted.iter().try_for_each(|certificate| parsed(certificate).map(drop))?;
+        trusted.iter().try_for_each(|certificate| parse_x509(certificate).map(drop))?;
         Ok(CaBundle(trusted))
     }
 
     /// Returns the issuer names, in DER, that an acceptable certificate chain can have.
-    pub fn names(&self) -> Vec<Vec<u8>> {
+    pub fn issuer_names(&self) -> Vec<Vec<u8>> {
         // A leaf certificate in the bundle is trusted itself, and clients select it by its issuer.
         let name =
             |c: Certificate<'_>| if c.may_sign() { c.parsed.subject() } else { c.parsed.issuer() }.as_raw().to_vec();
@@ -69,7 +69,7 @@ impl CaBundle {
         let anchors = self.0.iter().filter_map(read).collect();
         // Only CAs in the trusted file may be X.509 v1 certificates.
         let intermediates = others.iter().filter_map(read).filter(|c| c.is_ca()).collect();
-        let chains = ChainBuilder { anchors, intermediates, signatures_left: Cell::new(MAX_SIGNATURES) };
+        let chains = ChainBuilder { anchors, intermediates, signatures_left: Cell::new(MAX_SIGNATURE_CHECKS) };
         if chains.found_by_webpki(certificate, purpose, now)
             || !leaf.has_unknown_critical_extension() && chains.reaches_anchor(&leaf, 0)
         {
@@ -137,7 +137,7 @@ struct Certificate<'a> {
 
 impl<'a> Certificate<'a> {
     fn read(der: &'a CertificateDer<'a>) -> Result<Certificate<'a>, CertificateError> {
-        Ok(Certificate { der, parsed: parsed(der)? })
+        Ok(Certificate { der, parsed: parse_x509(der)? })
     }
 
     fn check(&self, purpose: Purpose, now: UnixTime) -> Result<(), CertificateError> {
@@ -201,10 +201,10 @@ impl<'a> Certificate<'a> {
         let (_, whole) = Any::from_der(self.der).ok()?;
         let (rest, _) = Any::from_der(whole.data).ok()?;
         let (_, how) = Any::from_der(rest).ok()?;
-        let key = Key::of(authority.public_key())?;
+        let key = PublicKeyParts::of(authority.public_key())?;
         let algorithms = PROVIDER.signature_verification_algorithms.all;
         let fits = |a: &&&dyn rustls::pki_types::SignatureVerificationAlgorithm| {
-            a.signature_alg_id().as_ref() == how.data && key.is_for(a.public_key_alg_id())
+            a.signature_alg_id().as_ref() == how.data && key.has_algorithm(a.public_key_alg_id())
         };
         let (message, signature) = (self.parsed.tbs_certificate.as_ref(), &self.parsed.signature_value.data);
         Some(algorithms.iter().filter(fits).any(|a| a.verify_signature(key.bits, message, signature).is_ok()))
@@ -213,7 +213,7 @@ impl<'a> Certificate<'a> {
 
 /// Returns the certificate's SubjectPublicKeyInfo in DER.
 pub fn public_key(certificate: &CertificateDer<'_>) -> Option<Vec<u8>> {
-    parsed(certificate).ok().map(|leaf| leaf.public_key().raw.to_vec())
+    parse_x509(certificate).ok().map(|leaf| leaf.public_key().raw.to_vec())
 }
 
 /// Returns the signature schemes that are accepted in handshakes.
@@ -227,7 +227,7 @@ pub fn verify_tls13_signature(
     certificate: &CertificateDer<'_>,
     signed: &DigitallySignedStruct,
 ) -> Result<HandshakeSignatureValid, Error> {
-    let leaf = parsed(certificate)?;
+    let leaf = parse_x509(certificate)?;
     let key = SubjectPublicKeyInfoDer::from(leaf.public_key().raw);
     verify_tls13_signature_with_raw_key(message, &key, signed, &PROVIDER.signature_verification_algorithms)
 }
@@ -237,35 +237,35 @@ pub fn verify_tls12_signature(
     certificate: &CertificateDer<'_>,
     signed: &DigitallySignedStruct,
 ) -> Result<HandshakeSignatureValid, Error> {
-    let leaf = parsed(certificate)?;
-    let key = Key::of(leaf.public_key()).ok_or(CertificateError::BadEncoding)?;
+    let leaf = parse_x509(certificate)?;
+    let key = PublicKeyParts::of(leaf.public_key()).ok_or(CertificateError::BadEncoding)?;
     let schemes = PROVIDER.signature_verification_algorithms.mapping;
     let offered = schemes.iter().find(|(scheme, _)| *scheme == signed.scheme);
     let (_, algorithms) = offered.ok_or(PeerMisbehaved::SignedHandshakeWithUnadvertisedSigScheme)?;
-    let mut fitting = algorithms.iter().filter(|algorithm| key.is_for(algorithm.public_key_alg_id()));
+    let mut fitting = algorithms.iter().filter(|algorithm| key.has_algorithm(algorithm.public_key_alg_id()));
     match fitting.any(|algorithm| algorithm.verify_signature(key.bits, message, signed.signature()).is_ok()) {
         true => Ok(HandshakeSignatureValid::assertion()),
         false => Err(CertificateError::BadSignature.into()),
     }
 }
 
-fn parsed<'a>(certificate: &'a CertificateDer<'_>) -> Result<X509Certificate<'a>, CertificateError> {
+fn parse_x509<'a>(certificate: &'a CertificateDer<'_>) -> Result<X509Certificate<'a>, CertificateError> {
     X509Certificate::from_der(certificate).map(|(_, parsed)| parsed).map_err(|_| CertificateError::BadEncoding)
 }
 
-struct Key<'a> {
+struct PublicKeyParts<'a> {
     algorithm: &'a [u8],
     bits: &'a [u8],
 }
 
-impl<'a> Key<'a> {
-    fn of(info: &'a SubjectPublicKeyInfo<'a>) -> Option<Key<'a>> {
+impl<'a> PublicKeyParts<'a> {
+    fn of(info: &'a SubjectPublicKeyInfo<'a>) -> Option<PublicKeyParts<'a>> {
         let (_, whole) = Any::from_der(info.raw).ok()?;
         let (_, algorithm) = Any::from_der(whole.data).ok()?;
-        Some(Key { algorithm: algorithm.data, bits: &info.subject_public_key.data })
+        Some(PublicKeyParts { algorithm: algorithm.data, bits: &info.subject_public_key.data })
     }
 
-    fn is_for(&self, algorithm: AlgorithmIdentifier) -> bool {
+    fn has_algorithm(&self, algorithm: AlgorithmIdentifier) -> bool {
         algorithm.as_ref() == self.algorithm
     }
 }

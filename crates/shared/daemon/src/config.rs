@@ -7,7 +7,7 @@ use serde::de::DeserializeOwned;
 use serde_saphyr::granit_parser::{Event, Parser};
 
 use crate::null_collections::NullAsEmpty;
-use crate::yaml_scalars::{self, OddDecimal};
+use crate::yaml_scalars::{self, NonIntegerDigits};
 
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
@@ -118,11 +118,11 @@ pub fn yaml<T: DeserializeOwned>(text: &str) -> Result<T, serde_saphyr::Error> {
     crate::indentation::check(text).map_err(<serde_saphyr::Error as serde::de::Error>::custom)?;
     // Stored configuration files may quote a number or a boolean.
     let options = serde_saphyr::options! { legacy_octal_numbers: true, coerce_quoted_scalars: true };
-    serde_saphyr::from_str_with_options(&yaml_scalars::normalize(text, OddDecimal::Text), options)
+    serde_saphyr::from_str_with_options(&yaml_scalars::normalize(text, NonIntegerDigits::Text), options)
         .map(|NullAsEmpty(value)| value)
 }
 
-/// Formats an error of [`parse_yaml`]. Errors that clients match on use the message of Go's decoder.
+/// Formats an error of [`yaml`]. Errors that clients match on use the message of Go's decoder.
 pub fn yaml_error_message(error: &serde_saphyr::Error) -> String {
     match error.without_snippet() {
         serde_saphyr::Error::DuplicateMappingKey { key: Some(key), location } => {

@@ -31,7 +31,7 @@ pub(crate) static PROVIDER: LazyLock<CryptoProvider> = LazyLock::new(|| {
         all: [all, &VERIFIERS[..]].concat().leak(),
         mapping: Vec::from_iter(mapping.iter().copied().chain([(SCHEME, &VERIFIERS[..1])])).leak(),
     };
-    CryptoProvider { signature_verification_algorithms, key_provider: &Keys, ..base }
+    CryptoProvider { signature_verification_algorithms, key_provider: &PrivateKeyLoader, ..base }
 });
 
 #[derive(Debug)]
@@ -52,9 +52,9 @@ impl SignatureVerificationAlgorithm for P521Verifier {
 }
 
 #[derive(Debug)]
-struct Keys;
+struct PrivateKeyLoader;
 
-impl KeyProvider for Keys {
+impl KeyProvider for PrivateKeyLoader {
     fn load_private_key(&self, der: PrivateKeyDer<'static>) -> Result<Arc<dyn SigningKey>, Error> {
         let key = match any_supported_type(&der) {
             Ok(key) => return Ok(key),

@@ -7,7 +7,7 @@ use features::Version;
 
 const FLAG: &str = "emulated-version";
 
-static REPORTED: OnceLock<Version> = OnceLock::new();
+static REPORTED_VERSION: OnceLock<Version> = OnceLock::new();
 
 /// Declares the flag. [`crate::flags::common`] includes it.
 pub(crate) fn flag() -> Arg {
@@ -56,11 +56,11 @@ impl clap::Args for Emulation {
 }
 
 /// Sets the version that this process shows in metrics and `/statusz`. Call it once, before creating metrics.
-pub fn report(version: Version) {
-    REPORTED.get_or_init(|| version);
+pub fn set_reported_version(version: Version) {
+    REPORTED_VERSION.get_or_init(|| version);
 }
 
 /// Returns the version to show. Behavior must depend on a `Features` value instead.
 pub fn reported() -> Version {
-    REPORTED.get().copied().unwrap_or_default()
+    REPORTED_VERSION.get().copied().unwrap_or_default()
 }

@@ -81,7 +81,7 @@ pub fn refused(table: &[(&'static str, &'static [&'static str], &'static str)]) 
 
 /// The logging, metrics and version flags that upstream's daemons share.
 pub fn common() -> Vec<Arg> {
-    const RELABEL: &str = "metrics cannot be filtered; use relabeling in the scraper";
+    const USE_RELABELING_MESSAGE: &str = "metrics cannot be filtered; use relabeling in the scraper";
     let mut flags = ignored(&[
         ("log-flush-frequency", &[]),
         ("log-json-info-buffer-size", &[]),
@@ -90,9 +90,9 @@ pub fn common() -> Vec<Arg> {
         ("vmodule", &[]),
     ]);
     flags.extend(refused(&[
-        ("allow-metric-labels", &[], RELABEL),
-        ("allow-metric-labels-manifest", &[], RELABEL),
-        ("disabled-metrics", &[], RELABEL),
+        ("allow-metric-labels", &[], USE_RELABELING_MESSAGE),
+        ("allow-metric-labels-manifest", &[], USE_RELABELING_MESSAGE),
+        ("disabled-metrics", &[], USE_RELABELING_MESSAGE),
         ("log-json-split-stream", &["false"], "all logs go to stderr"),
         ("log-text-split-stream", &["false"], "all logs go to stderr"),
         (
@@ -106,7 +106,7 @@ pub fn common() -> Vec<Arg> {
 }
 
 /// A daemon's command line `P`, with `--validate-only` added.
-pub struct Validatable<P> {
+pub struct WithValidateOnly<P> {
     /// The daemon's own flags.
     pub line: P,
     /// Whether to exit after validation, without serving or writing anything.
@@ -115,7 +115,7 @@ pub struct Validatable<P> {
 
 const VALIDATE_ONLY: &str = "validate-only";
 
-impl<P: clap::Parser> clap::CommandFactory for Validatable<P> {
+impl<P: clap::Parser> clap::CommandFactory for WithValidateOnly<P> {
     fn command() -> clap::Command {
         let flag = Arg::new(VALIDATE_ONLY).long(VALIDATE_ONLY).action(ArgAction::SetTrue);
         P::command().arg(flag.help("Validate the flags and configuration files, then exit").help_heading(None))
@@ -126,7 +126,7 @@ impl<P: clap::Parser> clap::CommandFactory for Validatable<P> {
     }
 }
 
-impl<P: clap::Parser> clap::FromArgMatches for Validatable<P> {
+impl<P: clap::Parser> clap::FromArgMatches for WithValidateOnly<P> {
     fn from_arg_matches(matches: &clap::ArgMatches) -> Result<Self, clap::Error> {
         Ok(Self { line: P::from_arg_matches(matches)?, validate_only: matches.get_flag(VALIDATE_ONLY) })
     }
@@ -136,7 +136,7 @@ impl<P: clap::Parser> clap::FromArgMatches for Validatable<P> {
     }
 }
 
-impl<P: clap::Parser> clap::Parser for Validatable<P> {}
+impl<P: clap::Parser> clap::Parser for WithValidateOnly<P> {}
 
 /// Returns the source address for packets to `towards` (`host:port`), or else that of the default route. No packet is
 /// sent.

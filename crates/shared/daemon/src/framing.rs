@@ -6,7 +6,7 @@ use http::header::{CONNECTION, CONTENT_TYPE, HOST, TRANSFER_ENCODING};
 use http::{HeaderValue, Request, Response, StatusCode, Version};
 
 /// Returns the response that rejects such a request and closes the connection. It is plain text, like upstream's.
-pub fn refusal<B>(request: &Request<B>) -> Option<Response<Bytes>> {
+pub fn reject_ambiguous_framing<B>(request: &Request<B>) -> Option<Response<Bytes>> {
     if request.version() > Version::HTTP_11 {
         return None;
     }

@@ -11,38 +11,38 @@ const TABLE: &str = include_str!("../data/feature-gates.txt");
 
 /// A section of the gate table.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Support {
+enum GateSupport {
     On,
     Off,
     Optional,
     Ignored,
 }
 
-fn table() -> impl Iterator<Item = (&'static str, Support)> {
-    let mut section = Support::On;
+fn table() -> impl Iterator<Item = (&'static str, GateSupport)> {
+    let mut section = GateSupport::On;
     TABLE.lines().filter(|line| !line.starts_with('#')).flat_map(str::split_whitespace).filter_map(move |word| {
         section = match word {
-            "[on]" => Support::On,
-            "[off]" => Support::Off,
-            "[optional]" => Support::Optional,
-            "[ignored]" => Support::Ignored,
+            "[on]" => GateSupport::On,
+            "[off]" => GateSupport::Off,
+            "[optional]" => GateSupport::Optional,
+            "[ignored]" => GateSupport::Ignored,
             name => return Some((name, section)),
         };
         None
     })
 }
 
-fn support(name: &str) -> Option<Support> {
+fn support(name: &str) -> Option<GateSupport> {
     table().find(|(gate, _)| *gate == name).map(|(_, support)| support)
 }
 
 /// Whether daemons accept either value of a gate and ignore it.
 pub fn has_no_effect(name: &str) -> bool {
-    support(name) == Some(Support::Ignored)
+    support(name) == Some(GateSupport::Ignored)
 }
 
 /// Splits `Name=true,Other=false`. The last value of a gate wins.
-fn pairs(text: &str) -> Result<BTreeMap<&str, bool>, String> {
+fn parse_pairs(text: &str) -> Result<BTreeMap<&str, bool>, String> {
     let mut values = BTreeMap::new();
     for pair in text.split(',').map(str::trim).filter(|pair| !pair.is_empty()) {
         let (name, value) = pair.split_once('=').ok_or_else(|| format!("missing bool value for {pair}"))?;
@@ -57,9 +57,9 @@ fn pairs(text: &str) -> Result<BTreeMap<&str, bool>, String> {
 fn check(name: &str, value: bool) -> Result<Option<String>, String> {
     let refuse = |reason| Err(format!("cannot set feature gate {name} to {value}: {reason}"));
     match (support(name), value) {
-        (Some(Support::On), false) => refuse("the feature is always enabled"),
-        (Some(Support::Off), true) => refuse("the feature is not implemented"),
-        (Some(Support::Ignored), _) => Ok(Some(format!("feature gate {name} has no effect"))),
+        (Some(GateSupport::On), false) => refuse("the feature is always enabled"),
+        (Some(GateSupport::Off), true) => refuse("the feature is not implemented"),
+        (Some(GateSupport::Ignored), _) => Ok(Some(format!("feature gate {name} has no effect"))),
         (Some(_), _) => Ok(None),
         (None, _) if name == "AllBeta" => refuse("beta features cannot be switched together"),
         (None, _) => Err(format!("unrecognized feature gate: {name}")),
@@ -75,7 +75,7 @@ impl Gates {
     pub fn parse(text: &str, known: &[&'static str]) -> Result<Self, String> {
         let supported = || if known.is_empty() { "none".to_owned() } else { known.join(", ") };
         let mut on = BTreeSet::new();
-        for (name, value) in pairs(text)? {
+        for (name, value) in parse_pairs(text)? {
             let gate = known.iter().find(|gate| **gate == name);
             let gate =
                 gate.ok_or_else(|| format!("unrecognized feature gate: {name}; supported gates: {}", supported()))?;
@@ -86,9 +86,9 @@ impl Gates {
 
     /// Reads the gates of a Kubernetes daemon. `switchable` gates take either value and start at upstream's default.
     /// Every [`Gate`] also takes either value; see [`Gates::features`]. Other gates are checked against `data/feature-gates.txt`.
-    pub fn kubernetes(text: &str, switchable: &[&'static str]) -> Result<Self, String> {
-        let mut values = pairs(text)?;
-        let is_on = |gate: &&str| values.remove(*gate).unwrap_or_else(|| support(gate) == Some(Support::On));
+    pub fn parse_kubernetes_gates(text: &str, switchable: &[&'static str]) -> Result<Self, String> {
+        let mut values = parse_pairs(text)?;
+        let is_on = |gate: &&str| values.remove(*gate).unwrap_or_else(|| support(gate) == Some(GateSupport::On));
         let on = switchable.iter().copied().filter(is_on).collect();
         let given = Gate::all().filter_map(|gate| Some((gate, values.remove(gate.name())?))).collect();
         for (name, value) in values {
@@ -123,7 +123,7 @@ mod tests {
 
     #[test]
     fn upstream_gates_are_accepted_ignored_or_refused_by_name() {
-        let error = |text| Gates::kubernetes(text, &[]).err();
+        let error = |text| Gates::parse_kubernetes_gates(text, &[]).err();
         assert_eq!(error("SidecarContainers=true,KMSv1=false,GangScheduling=true,EventedPLEG=true"), None);
         assert_eq!(error("WatchList=false,WatchList=true"), None);
         for (text, expected) in [
@@ -138,14 +138,15 @@ mod tests {
 
     #[test]
     fn switchable_gates_start_at_the_upstream_default() {
-        let on = |text| Gates::kubernetes(text, &["WatchList", "KMSv1"]).map(|gates| Vec::from_iter(gates.0));
+        let on =
+            |text| Gates::parse_kubernetes_gates(text, &["WatchList", "KMSv1"]).map(|gates| Vec::from_iter(gates.0));
         assert_eq!(on(""), Ok(vec!["WatchList"]));
         assert_eq!(on("WatchList=false,KMSv1=true"), Ok(vec!["KMSv1"]));
     }
 
     #[test]
     fn given_values_override_the_defaults_of_the_version() {
-        let gates = Gates::kubernetes("SELinuxMount=false,MemoryQoS=true", &[]).expect("valid");
+        let gates = Gates::parse_kubernetes_gates("SELinuxMount=false,MemoryQoS=true", &[]).expect("valid");
         let on = |version| {
             [Gate::SELinuxMount, Gate::MemoryQoS, Gate::HPAScaleToZero].map(|it| gates.features(version).is_on(it))
         };

@@ -37,7 +37,7 @@ const MAX_CONNECTIONS: usize = 64;
 const MAX_UNAUTHENTICATED: usize = 512;
 /// Limits on concurrent requests and header size, which bound the memory of a connection without a certificate.
 const MAX_STREAMS: u32 = 4;
-const MAX_HEAD: usize = 64 << 10;
+const MAX_HEADER_BYTES: usize = 64 << 10;
 /// The length of the listen queue.
 const BACKLOG: u32 = 1_024;
 const PLAIN_TEXT: &str = "text/plain; charset=utf-8";
@@ -46,13 +46,13 @@ type Check = Arc<dyn Fn() -> Result<(), String> + Send + Sync>;
 /// Takes a path and query, and updates the state that checks and pages report.
 type RequestHook = Arc<dyn Fn(&str, &str) -> BoxFuture<'static, ()> + Send + Sync>;
 /// Takes a path and query, and serves a request that matches no check or page.
-type FallbackHandler = Arc<dyn Fn(String, String) -> BoxFuture<'static, Option<Answer>> + Send + Sync>;
+type FallbackHandler = Arc<dyn Fn(String, String) -> BoxFuture<'static, Option<PageResponse>> + Send + Sync>;
 /// Authorizes a credential for a path. Returns 200, or the status code of the rejection.
 type Authorizer = Arc<dyn Fn(Credential, String) -> BoxFuture<'static, StatusCode> + Send + Sync>;
 /// A response: status code, content type and body.
-pub type Answer = (StatusCode, &'static str, String);
+pub type PageResponse = (StatusCode, &'static str, String);
 /// Renders a page from the request's query string.
-type Page = Arc<dyn Fn(&str) -> Answer + Send + Sync>;
+type Page = Arc<dyn Fn(&str) -> PageResponse + Send + Sync>;
 
 /// The credential that a client presented.
 #[derive(Clone)]
@@ -98,11 +98,11 @@ impl Health {
     }
 
     /// Allows anonymous access to these paths. A trailing `*` matches any suffix.
-    pub fn open(&self, paths: Vec<String>) {
+    pub fn allow_anonymous(&self, paths: Vec<String>) {
         *self.inner.anonymous_paths.write() = paths;
     }
 
-    fn is_open(&self, path: &str) -> bool {
+    fn allows_anonymous(&self, path: &str) -> bool {
         self.inner
             .anonymous_paths
             .read()
@@ -115,7 +115,7 @@ impl Health {
     }
 
     /// Adds a check to `/livez`, `/healthz` and `/readyz`.
-    pub fn live(&self, name: &str, check: impl Fn() -> Result<(), String> + Send + Sync + 'static) {
+    pub fn add_liveness_check(&self, name: &str, check: impl Fn() -> Result<(), String> + Send + Sync + 'static) {
         self.inner.live.write().insert(name.to_owned(), Arc::new(check));
     }
 
@@ -131,7 +131,7 @@ impl Health {
     }
 
     /// Adds a check to only these of `healthz`, `livez` and `readyz`.
-    pub fn only(
+    pub fn add_check_to(
         &self,
         endpoints: &'static [&'static str],
         name: &str,
@@ -141,33 +141,33 @@ impl Health {
     }
 
     /// Makes `?exclude=GROUP` leave out the check `name` too.
-    pub fn group(&self, name: &str, group: &'static str) {
+    pub fn set_check_group(&self, name: &str, group: &'static str) {
         self.inner.groups.write().insert(name.to_owned(), group);
     }
 
     /// Sets an async hook that runs before each request is served.
-    pub fn prepare(&self, hook: impl Fn(&str, &str) -> BoxFuture<'static, ()> + Send + Sync + 'static) {
+    pub fn set_request_hook(&self, hook: impl Fn(&str, &str) -> BoxFuture<'static, ()> + Send + Sync + 'static) {
         *self.inner.hook.write() = Some(Arc::new(hook));
     }
 
     /// Sets an async handler for other paths. Only authenticated clients reach it.
-    pub fn resource(
+    pub fn set_fallback_handler(
         &self,
-        resource: impl Fn(String, String) -> BoxFuture<'static, Option<Answer>> + Send + Sync + 'static,
+        resource: impl Fn(String, String) -> BoxFuture<'static, Option<PageResponse>> + Send + Sync + 'static,
     ) {
         *self.inner.resource.write() = Some(Arc::new(resource));
     }
 
     /// Sets the authorizer. Without one, every verified client certificate is allowed and every token is rejected.
-    pub fn review_with(
+    pub fn set_authorizer(
         &self,
         authorizer: impl Fn(Credential, String) -> BoxFuture<'static, StatusCode> + Send + Sync + 'static,
     ) {
         *self.inner.authorizer.write() = Some(Arc::new(authorizer));
     }
 
-    fn review<B>(&self, request: &Request<B>) -> Option<BoxFuture<'static, StatusCode>> {
-        let path = Some(request.uri().path()).filter(|path| !is_health(path) && !self.is_open(path))?;
+    fn authorize<B>(&self, request: &Request<B>) -> Option<BoxFuture<'static, StatusCode>> {
+        let path = Some(request.uri().path()).filter(|path| !is_health_path(path) && !self.allows_anonymous(path))?;
         let token = || request.headers().get(header::AUTHORIZATION)?.to_str().ok()?.strip_prefix("Bearer ");
         let credential =
             request.extensions().get().cloned().or_else(|| Some(Credential::Token(token()?.trim().to_owned())))?;
@@ -175,23 +175,23 @@ impl Health {
     }
 
     /// Adds a page. The function returns the content type and the body.
-    pub fn page(&self, path: &str, page: impl Fn() -> (&'static str, String) + Send + Sync + 'static) {
-        self.status_page(path, move |_| {
+    pub fn add_page(&self, path: &str, page: impl Fn() -> (&'static str, String) + Send + Sync + 'static) {
+        self.add_page_with_status(path, move |_| {
             let (kind, body) = page();
             (StatusCode::OK, kind, body)
         });
     }
 
     /// Adds a page whose function receives the query and also returns the status code.
-    pub fn status_page(&self, path: &str, page: impl Fn(&str) -> Answer + Send + Sync + 'static) {
+    pub fn add_page_with_status(&self, path: &str, page: impl Fn(&str) -> PageResponse + Send + Sync + 'static) {
         self.inner.pages.write().insert(path.to_owned(), Arc::new(page));
     }
 
     /// Returns the response to a GET request, or `None` if the path is not a check, metrics or a page. A daemon that
     /// serves these paths on its main port must pass the response through [`exposition::negotiate`].
-    pub fn respond(&self, path: &str, query: &str) -> Option<Answer> {
+    pub fn respond(&self, path: &str, query: &str) -> Option<PageResponse> {
         match path {
-            "/healthz" | "/livez" | "/readyz" => Some(self.check(&path[1..], query)),
+            "/healthz" | "/livez" | "/readyz" => Some(self.run_checks(&path[1..], query)),
             "/metrics" => Some((StatusCode::OK, metrics::CONTENT_TYPE, self.inner.metrics.encode())),
             "/metrics/slis" => Some((StatusCode::OK, metrics::CONTENT_TYPE, self.inner.slis.encode())),
             _ => {
@@ -220,9 +220,9 @@ impl Health {
     }
 
     /// Serves a single check, such as `/readyz/etcd`.
-    fn check_one(&self, path: &str) -> Option<Answer> {
+    fn check_one(&self, path: &str) -> Option<PageResponse> {
         let (endpoint, name) = path.strip_prefix('/')?.split_once('/')?;
-        let checks = is_health(&path[..=endpoint.len()]).then(|| self.checks(endpoint))?;
+        let checks = is_health_path(&path[..=endpoint.len()]).then(|| self.checks(endpoint))?;
         let (_, check) = checks.into_iter().find(|(known, _)| known == name)?;
         Some(match check() {
             Ok(()) => (StatusCode::OK, PLAIN_TEXT, "ok".to_owned()),
@@ -231,7 +231,7 @@ impl Health {
     }
 
     /// Runs the checks of an endpoint. `?verbose` lists each check, and `?exclude=NAME` skips one.
-    fn check(&self, endpoint: &str, query: &str) -> Answer {
+    fn run_checks(&self, endpoint: &str, query: &str) -> PageResponse {
         let verbose = query.split('&').any(|part| part.starts_with("verbose"));
         let excluded = query.split('&').filter_map(|part| part.strip_prefix("exclude="));
         let excluded: Vec<String> = excluded.map(|name| name.replace("%2F", "/")).collect();
@@ -256,9 +256,9 @@ impl Health {
     }
 
     /// Serves a request, including the async steps: authorization, the preparation hook and the resource handler.
-    pub async fn answer<B>(&self, request: &Request<B>, mut trusted: bool) -> Response<Full<Bytes>> {
-        trusted |= self.is_open(request.uri().path());
-        if let Some(review) = self.review(request) {
+    pub async fn authorize_and_handle<B>(&self, request: &Request<B>, mut trusted: bool) -> Response<Full<Bytes>> {
+        trusted |= self.allows_anonymous(request.uri().path());
+        if let Some(review) = self.authorize(request) {
             match review.await {
                 StatusCode::OK => trusted = true,
                 code => return response((code, PLAIN_TEXT, format!("{code}\n"))),
@@ -281,7 +281,7 @@ impl Health {
     /// Serves a request from the current state. Clients that are not `trusted` can read only the health checks.
     fn handle<B>(&self, request: &Request<B>, trusted: bool) -> Response<Full<Bytes>> {
         let path = request.uri().path();
-        let (code, kind, body) = if !is_health(path) && !trusted {
+        let (code, kind, body) = if !is_health_path(path) && !trusted {
             (StatusCode::UNAUTHORIZED, PLAIN_TEXT, "a client certificate is required\n".to_owned())
         } else if request.method() != http::Method::GET && request.method() != http::Method::HEAD {
             (StatusCode::METHOD_NOT_ALLOWED, PLAIN_TEXT, "only GET is allowed\n".to_owned())
@@ -296,11 +296,11 @@ impl Health {
     }
 }
 
-fn is_health(path: &str) -> bool {
+fn is_health_path(path: &str) -> bool {
     matches!(path, "/healthz" | "/livez" | "/readyz")
 }
 
-fn response((code, kind, body): Answer) -> Response<Full<Bytes>> {
+fn response((code, kind, body): PageResponse) -> Response<Full<Bytes>> {
     let mut response = Response::new(Full::new(Bytes::from(body)));
     *response.status_mut() = code;
     response.headers_mut().insert(header::CONTENT_TYPE, header::HeaderValue::from_static(kind));
@@ -355,31 +355,34 @@ pub async fn serve(listener: TcpListener, tls: Option<Arc<ServerConfig>>, health
             tokio::time::sleep(Duration::from_millis(50)).await;
             continue;
         };
-        limiter.spawn(peer.ip(), connection(stream, acceptor.clone(), health.clone(), token.clone()));
+        limiter.spawn(peer.ip(), handle_connection(stream, acceptor.clone(), health.clone(), token.clone()));
     }
 }
 
-async fn connection(stream: TcpStream, acceptor: Option<TlsAcceptor>, health: Health, token: CancellationToken) {
-    let Some(acceptor) = acceptor else { return http(TokioIo::new(stream), health, true, None).await };
+async fn handle_connection(stream: TcpStream, acceptor: Option<TlsAcceptor>, health: Health, token: CancellationToken) {
+    let Some(acceptor) = acceptor else { return serve_http(TokioIo::new(stream), health, true, None).await };
     let Ok(Ok(stream)) = tokio::time::timeout(HEADER_TIMEOUT, acceptor.accept(stream)).await else { return };
     let own = stream.get_ref().1.peer_certificates().and_then(<[_]>::first);
     match own.map(|der| Credential::Certificate(der.to_vec())) {
-        None => http(TokioIo::new(stream), health, false, None).await,
+        None => serve_http(TokioIo::new(stream), health, false, None).await,
         // An authenticated connection moves to its own task, so that the limiter cannot evict it.
-        credential => {
-            drop(tokio::spawn(token.run_until_cancelled_owned(http(TokioIo::new(stream), health, true, credential))))
-        }
+        credential => drop(tokio::spawn(token.run_until_cancelled_owned(serve_http(
+            TokioIo::new(stream),
+            health,
+            true,
+            credential,
+        )))),
     }
 }
 
-async fn http<I>(io: I, health: Health, trusted: bool, credential: Option<Credential>)
+async fn serve_http<I>(io: I, health: Health, trusted: bool, credential: Option<Credential>)
 where
     I: hyper::rt::Read + hyper::rt::Write + Unpin + Send + 'static,
 {
     let mut builder = auto::Builder::new(TokioExecutor::new());
     builder.http1().timer(TokioTimer::new()).header_read_timeout(HEADER_TIMEOUT);
     if credential.is_none() {
-        builder.http1().max_buf_size(MAX_HEAD).http2().max_concurrent_streams(MAX_STREAMS);
+        builder.http1().max_buf_size(MAX_HEADER_BYTES).http2().max_concurrent_streams(MAX_STREAMS);
         // Without TLS, anyone can request large responses, so only one at a time is allowed per connection.
         builder = if trusted { builder.http1_only() } else { builder };
     }
@@ -389,9 +392,9 @@ where
         }
         let health = health.clone();
         async move {
-            Ok::<_, Infallible>(match crate::framing::refusal(&request) {
+            Ok::<_, Infallible>(match crate::framing::reject_ambiguous_framing(&request) {
                 Some(refusal) => refusal.map(Full::new),
-                None => health.answer(&request, trusted).await,
+                None => health.authorize_and_handle(&request, trusted).await,
             })
         }
     });
@@ -419,7 +422,7 @@ mod tests {
         check(&health, "/livez", "", 200, "ok");
         check(&health, "/livez", "verbose", 200, "livez check passed");
         check(&health, "/readyz", "", 500, "[-]synced failed: informers not synced");
-        health.live("loop", || Err("stuck".into()));
+        health.add_liveness_check("loop", || Err("stuck".into()));
         check(&health, "/healthz", "", 500, "[-]loop failed: stuck");
         check(&health, "/readyz", "exclude=loop&exclude=synced&verbose", 200, "[+]synced excluded: ok");
         check(&health, "/metrics/slis", "", 200, r#"kubernetes_healthcheck{name="synced",type="readyz"} 0"#);
@@ -430,8 +433,8 @@ mod tests {
     #[test]
     fn a_check_can_count_for_one_endpoint_and_be_excluded_with_its_group() {
         let health = Health::new();
-        health.only(&["healthz"], "etcd-override-0", || Err("down".into()));
-        health.group("etcd-override-0", "etcd");
+        health.add_check_to(&["healthz"], "etcd-override-0", || Err("down".into()));
+        health.set_check_group("etcd-override-0", "etcd");
         check(&health, "/healthz", "", 500, "[-]etcd-override-0 failed: down");
         for (path, query) in [("/livez", ""), ("/readyz", ""), ("/healthz", "exclude=etcd")] {
             check(&health, path, query, 200, "ok");
@@ -454,7 +457,7 @@ mod tests {
         use http_body_util::BodyExt as _;
 
         let health = Health::new();
-        health.resource(|path, _| {
+        health.set_fallback_handler(|path, _| {
             let page = "# TYPE own counter\nown_total 1\n# EOF\n".to_owned();
             Box::pin(async move { (path == "/own").then_some((StatusCode::OK, metrics::CONTENT_TYPE, page)) })
         });
@@ -467,7 +470,7 @@ mod tests {
                 ("application/openmetrics-text", metrics::CONTENT_TYPE, ""),
             ] {
                 let request = Request::get(path).header(header::ACCEPT, accept).body(()).expect("a request");
-                let (head, body) = health.answer(&request, true).await.into_parts();
+                let (head, body) = health.authorize_and_handle(&request, true).await.into_parts();
                 assert_eq!(head.headers[header::CONTENT_TYPE], content_type);
                 let body = body.collect().await.expect("a body").to_bytes();
                 let page = String::from_utf8_lossy(&body);
@@ -481,9 +484,9 @@ mod tests {
     async fn strangers_read_what_is_opened_to_them() {
         for (open, code) in [("/metrics", 200), ("/met*", 200), ("/met", 401), ("", 401)] {
             let health = Health::new();
-            health.open(vec![open.to_owned()]);
+            health.allow_anonymous(vec![open.to_owned()]);
             let request = Request::get("/metrics").body(()).expect("a request");
-            assert_eq!(health.answer(&request, false).await.status(), code, "{open}");
+            assert_eq!(health.authorize_and_handle(&request, false).await.status(), code, "{open}");
         }
     }
 

@@ -21,18 +21,18 @@ pub const LINGER: Duration = Duration::from_secs(10);
 pub const DRAIN_TIMEOUT: Duration = Duration::from_secs(300);
 
 /// Copies in both directions until both have ended, or until [`DRAIN_TIMEOUT`] after the first has.
-pub async fn join<A, B>(one: A, other: B)
+pub async fn copy_bidirectional<A, B>(one: A, other: B)
 where
     A: AsyncRead + AsyncWrite,
     B: AsyncRead + AsyncWrite,
 {
     let (one_reader, one_writer) = tokio::io::split(one);
     let (other_reader, other_writer) = tokio::io::split(other);
-    both(copy(one_reader, other_writer), copy(other_reader, one_writer)).await;
+    run_both_directions(copy(one_reader, other_writer), copy(other_reader, one_writer)).await;
 }
 
 /// Runs both directions of a stream. Once one ends, the other has [`DRAIN_TIMEOUT`] to finish.
-pub async fn both(one: impl Future<Output = ()>, other: impl Future<Output = ()>) {
+pub async fn run_both_directions(one: impl Future<Output = ()>, other: impl Future<Output = ()>) {
     tokio::pin!(one, other);
     let ended = tokio::select! {
         () = &mut one => tokio::time::timeout(DRAIN_TIMEOUT, other).await,
@@ -119,7 +119,7 @@ mod tests {
             drop(client);
             is_writable
         };
-        tokio::join!(join(BufStream::new(server), backend), client_side).1
+        tokio::join!(copy_bidirectional(BufStream::new(server), backend), client_side).1
     }
 
     #[tokio::test(start_paused = true)]
@@ -141,13 +141,13 @@ mod tests {
             tokio::time::sleep(6 * LINGER).await;
             client.write_all(b"ping").await.expect("the connection is still open");
         };
-        tokio::join!(join(server, FailingStream { says: b"bye", takes: true }), client_side);
+        tokio::join!(copy_bidirectional(server, FailingStream { says: b"bye", takes: true }), client_side);
     }
 
     #[tokio::test(start_paused = true)]
     async fn a_side_that_never_ends_is_left() {
         let (client, server) = tokio::io::duplex(16);
-        join(server, FailingStream { says: b"bye", takes: true }).await;
+        copy_bidirectional(server, FailingStream { says: b"bye", takes: true }).await;
         drop(client);
     }
 }

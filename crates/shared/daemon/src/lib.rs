@@ -38,7 +38,7 @@ pub mod z_pages;
 pub use telemetry::LogArgs;
 pub use tokio_util::sync::CancellationToken;
 
-/// The version of a daemon without `--emulated-version`. See [`emulation::reported_version`].
+/// The version of a daemon without `--emulated-version`. See [`emulation::reported`].
 pub const VERSION: &str = "v1.36.0+coxswain";
 
 /// The CPU architecture of this build, as Kubernetes and OCI images name it.

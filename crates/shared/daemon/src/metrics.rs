@@ -91,7 +91,7 @@ impl Collector for Process {
             let gauge = ConstGauge::new(i64::try_from(value).unwrap_or(i64::MAX));
             gauge.encode(encoder.encode_descriptor(name, help, None, gauge.metric_type())?)?;
         }
-        let Some(Times { cpu_seconds, started_seconds }) = times() else { return Ok(()) };
+        let Some(ProcessTimes { cpu_seconds, started_seconds }) = process_times() else { return Ok(()) };
         let cpu = ConstCounter::new(cpu_seconds);
         let help = "Total user and system CPU time spent in seconds.";
         cpu.encode(encoder.encode_descriptor("process_cpu_seconds", help, None, cpu.metric_type())?)?;
@@ -101,13 +101,13 @@ impl Collector for Process {
     }
 }
 
-struct Times {
+struct ProcessTimes {
     cpu_seconds: f64,
     started_seconds: f64,
 }
 
 /// Returns `None` if `/proc` cannot be read.
-fn times() -> Option<Times> {
+fn process_times() -> Option<ProcessTimes> {
     let hertz = sysconf(SysconfVar::CLK_TCK).ok()?? as f64;
     let stat = std::fs::read_to_string("/proc/self/stat").ok()?;
     // The program name in parentheses can contain any character. The state after it is the third field.
@@ -115,7 +115,7 @@ fn times() -> Option<Times> {
     let ticks = |field: usize| fields.split(' ').nth(field - 3)?.parse::<f64>().ok();
     let system = std::fs::read_to_string("/proc/stat").ok()?;
     let booted: f64 = system.lines().find_map(|line| line.strip_prefix("btime "))?.trim().parse().ok()?;
-    Some(Times { cpu_seconds: (ticks(14)? + ticks(15)?) / hertz, started_seconds: booted + ticks(22)? / hertz })
+    Some(ProcessTimes { cpu_seconds: (ticks(14)? + ticks(15)?) / hertz, started_seconds: booted + ticks(22)? / hertz })
 }
 
 /// The second field of statm counts pages, whose size varies on arm64.
@@ -140,7 +140,7 @@ mod tests {
         let line = text.lines().find(|l| l.starts_with("process_resident_memory_bytes ")).expect("exported");
         let bytes: u64 = line.rsplit(' ').next().and_then(|n| n.parse().ok()).expect("a number");
         assert!(bytes > 100_000, "{line}");
-        let Times { started_seconds, .. } = times().expect("/proc is there");
+        let ProcessTimes { started_seconds, .. } = process_times().expect("/proc is there");
         let now = std::time::SystemTime::UNIX_EPOCH.elapsed().expect("after 1970").as_secs_f64();
         assert!((now - 3_600.0..now + 1.0).contains(&started_seconds), "{started_seconds} at {now}");
         assert!(text.contains("process_cpu_seconds_total "), "{text}");

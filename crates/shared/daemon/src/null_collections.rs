@@ -54,11 +54,11 @@ impl<'de, D: Deserializer<'de>> Deserializer<'de> for NullAsEmpty<D> {
     }
 
     fn deserialize_seq<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, D::Error> {
-        self.0.deserialize_option(Collection(Shape::Sequence, visitor))
+        self.0.deserialize_option(OptionalCollectionVisitor(Shape::Sequence, visitor))
     }
 
     fn deserialize_map<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, D::Error> {
-        self.0.deserialize_option(Collection(Shape::Map, visitor))
+        self.0.deserialize_option(OptionalCollectionVisitor(Shape::Map, visitor))
     }
 
     fn deserialize_struct<V: Visitor<'de>>(
@@ -67,7 +67,7 @@ impl<'de, D: Deserializer<'de>> Deserializer<'de> for NullAsEmpty<D> {
         fields: Names,
         visitor: V,
     ) -> Result<V::Value, D::Error> {
-        self.0.deserialize_option(Collection(Shape::Struct(name, fields), visitor))
+        self.0.deserialize_option(OptionalCollectionVisitor(Shape::Struct(name, fields), visitor))
     }
 }
 
@@ -77,9 +77,9 @@ enum Shape {
     Struct(&'static str, Names),
 }
 
-struct Collection<V>(Shape, V);
+struct OptionalCollectionVisitor<V>(Shape, V);
 
-impl<'de, V: Visitor<'de>> Visitor<'de> for Collection<V> {
+impl<'de, V: Visitor<'de>> Visitor<'de> for OptionalCollectionVisitor<V> {
     type Value = V::Value;
 
     fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {

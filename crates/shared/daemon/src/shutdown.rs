@@ -23,7 +23,7 @@ pub fn token() -> std::io::Result<CancellationToken> {
 }
 
 /// Returns a token that is cancelled `delay` after `first` is.
-pub fn after(delay: Duration, first: &CancellationToken) -> CancellationToken {
+pub fn delayed_token(delay: Duration, first: &CancellationToken) -> CancellationToken {
     let (first, later) = (first.clone(), CancellationToken::new());
     let due = later.clone();
     tokio::spawn(async move {

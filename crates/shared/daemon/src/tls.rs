@@ -181,11 +181,11 @@ pub fn server_config(
     clients: ClientAuth<'_>,
     alpn: &[&str],
 ) -> Result<ServerConfig, Error> {
-    server_config_under(&Policy::default(), cert, clients, alpn)
+    server_config_with_policy(&Policy::default(), cert, clients, alpn)
 }
 
 /// Returns a server configuration with the TLS versions and cipher suites of `policy`.
-pub fn server_config_under(
+pub fn server_config_with_policy(
     policy: &Policy,
     cert: Arc<dyn ResolvesServerCert>,
     clients: ClientAuth<'_>,
@@ -218,11 +218,11 @@ fn disable_resumption(config: &mut ServerConfig) {
 
 /// Returns a client configuration that trusts only `ca`, and presents `identity` on request.
 pub fn client_config(ca: &Path, identity: Option<Arc<ReloadingCert>>) -> Result<ClientConfig, Error> {
-    client_config_under(&Policy::default(), ca, identity)
+    client_config_with_policy(&Policy::default(), ca, identity)
 }
 
 /// Like [`client_config`], with the TLS versions and cipher suites of `policy`.
-pub fn client_config_under(
+pub fn client_config_with_policy(
     policy: &Policy,
     ca: &Path,
     identity: Option<Arc<ReloadingCert>>,

@@ -11,7 +11,7 @@ use crate::crypto::PROVIDER;
 /// Names and versions, oldest first.
 const VERSIONS: [(&str, &SupportedProtocolVersion); 2] = [("TLS1.2", &version::TLS12), ("TLS1.3", &version::TLS13)];
 /// Go also accepts the ChaCha20 suites of TLS 1.2 by a name that ends here, without `_SHA256`.
-const SHORT_CHACHA: &str = "_CHACHA20_POLY1305";
+const CHACHA_ALIAS_SUFFIX: &str = "_CHACHA20_POLY1305";
 
 /// Insecure suites that Go has and rustls lacks. They are ignored if the list also names a supported suite, as many do.
 const INSECURE_SUITES: [&str; 16] = [
@@ -65,7 +65,7 @@ pub enum Error {
 impl Policy {
     /// Builds the policy of a Kubernetes daemon from one of [`MIN_VERSIONS`], or an empty text for the default.
     /// With TLS 1.3 alone, `suites` has no effect.
-    pub fn kubernetes(min_version: &str, suites: &[String]) -> Result<Self, Error> {
+    pub fn from_kubernetes_flags(min_version: &str, suites: &[String]) -> Result<Self, Error> {
         match min_version {
             "VersionTLS13" => Self::new("TLS1.3", "", []),
             "" | "VersionTLS12" => Self::new("", "", suites.iter().map(String::as_str)),
@@ -88,7 +88,7 @@ impl Policy {
     /// TLS 1.3 suites are always enabled.
     pub fn new<'a>(min: &str, max: &str, suites: impl IntoIterator<Item = &'a str>) -> Result<Self, Error> {
         let last = VERSIONS.len() - 1;
-        let (min, max) = (position(min)?.unwrap_or(0), position(max)?.unwrap_or(last));
+        let (min, max) = (version_index(min)?.unwrap_or(0), version_index(max)?.unwrap_or(last));
         if min > max {
             return Err(Error::Order);
         }
@@ -101,7 +101,7 @@ impl Policy {
         if min == last {
             return Err(Error::NoEffect);
         }
-        let chosen = choose(&policy.provider.cipher_suites, &named)?;
+        let chosen = select_suites(&policy.provider.cipher_suites, &named)?;
         if max < last && !chosen.iter().any(is_configurable) {
             return Err(Error::NoSuiteLeft);
         }
@@ -127,14 +127,14 @@ pub struct Args {
 
 impl Args {
     pub fn policy(&self) -> anyhow::Result<Policy> {
-        Policy::kubernetes(&self.tls_min_version, &self.tls_cipher_suites)
+        Policy::from_kubernetes_flags(&self.tls_min_version, &self.tls_cipher_suites)
             .context("invalid --tls-cipher-suites")?
             .with_curves(&self.tls_curve_preferences)
             .context("invalid --tls-curve-preferences")
     }
 }
 
-fn position(name: &str) -> Result<Option<usize>, Error> {
+fn version_index(name: &str) -> Result<Option<usize>, Error> {
     if name.is_empty() {
         return Ok(None);
     }
@@ -142,7 +142,7 @@ fn position(name: &str) -> Result<Option<usize>, Error> {
     found.map(Some).ok_or_else(|| Error::Version(name.to_owned()))
 }
 
-fn choose(known: &[SupportedCipherSuite], named: &[&str]) -> Result<Vec<SupportedCipherSuite>, Error> {
+fn select_suites(known: &[SupportedCipherSuite], named: &[&str]) -> Result<Vec<SupportedCipherSuite>, Error> {
     let supported = |name: &str| known.iter().any(|suite| has_name(suite, name));
     let some = named.iter().any(|name| supported(name));
     for name in named {
@@ -169,7 +169,7 @@ fn go_name(suite: &SupportedCipherSuite) -> String {
 
 fn has_name(suite: &SupportedCipherSuite, name: &str) -> bool {
     let full = go_name(suite);
-    full == name || (name.ends_with(SHORT_CHACHA) && full.strip_suffix("_SHA256") == Some(name))
+    full == name || (name.ends_with(CHACHA_ALIAS_SUFFIX) && full.strip_suffix("_SHA256") == Some(name))
 }
 
 #[cfg(test)]

@@ -18,13 +18,13 @@ const POLL_INTERVAL: Duration = Duration::from_secs(10);
 #[derive(Debug)]
 pub struct Watch {
     inotify: AsyncFd<OwnedFd>,
-    files: Vec<(PathBuf, Option<Stamp>)>,
+    files: Vec<(PathBuf, Option<FileFingerprint>)>,
 }
 
 /// Identifies a version of a file: device, inode, length and modification time.
-type Stamp = (u64, u64, u64, i64, i64);
+type FileFingerprint = (u64, u64, u64, i64, i64);
 
-fn stamp(file: &Path) -> Option<Stamp> {
+fn file_fingerprint(file: &Path) -> Option<FileFingerprint> {
     let found = std::fs::metadata(file).ok()?;
     Some((found.dev(), found.ino(), found.size(), found.mtime(), found.mtime_nsec()))
 }
@@ -49,7 +49,7 @@ pub fn reload_on_change<'a, T: Send + Sync + 'static>(
 impl Watch {
     pub fn new<'a>(files: impl IntoIterator<Item = &'a Path>) -> std::io::Result<Self> {
         let inotify = Inotify::init(InitFlags::IN_NONBLOCK | InitFlags::IN_CLOEXEC)?;
-        let files: Vec<_> = files.into_iter().map(|file| (file.to_owned(), stamp(file))).collect();
+        let files: Vec<_> = files.into_iter().map(|file| (file.to_owned(), file_fingerprint(file))).collect();
         let directories: BTreeSet<PathBuf> = files.iter().map(|(file, _)| directory_of(file)).collect();
         let flags = AddWatchFlags::IN_CLOSE_WRITE
             | AddWatchFlags::IN_MOVED_TO
@@ -83,7 +83,7 @@ impl Watch {
     fn poll(&mut self) -> bool {
         let mut changed = false;
         for (file, seen) in &mut self.files {
-            let now = stamp(file);
+            let now = file_fingerprint(file);
             changed |= *seen != now;
             *seen = now;
         }

@@ -4,7 +4,7 @@ use serde_saphyr::granit_parser::{Event, Parser, ScalarStyle};
 
 /// How to rewrite a decimal number that is not a 64-bit integer, such as `08` or one with 20 digits.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum OddDecimal {
+pub enum NonIntegerDigits {
     /// Reads it as a float, as Go does for a document without a type.
     Float,
     /// Reads it as a string, because the document's type may expect one there, which must keep its digits.
@@ -12,11 +12,11 @@ pub enum OddDecimal {
 }
 
 /// Quotes or rewrites such scalars. Syntax errors are left for the parser to report.
-pub fn normalize(yaml: &str, odd_decimal: OddDecimal) -> String {
+pub fn normalize(yaml: &str, odd_decimal: NonIntegerDigits) -> String {
     let (mut out, mut copied) = (String::with_capacity(yaml.len()), 0);
     for (event, span) in Parser::new_from_str(yaml).map_while(Result::ok) {
         if let Event::Scalar { value: word, style: ScalarStyle::Plain { .. }, tag: None, .. } = event
-            && (is_text(&word) || is_odd_integer(&word))
+            && (needs_quoting(&word) || is_invalid_integer(&word))
             && let Some(at) = span.byte_range()
             && let Some(before) = yaml.get(copied..at.start)
         {
@@ -24,7 +24,7 @@ pub fn normalize(yaml: &str, odd_decimal: OddDecimal) -> String {
             let float = word.replace('_', "").parse::<f64>().ok().filter(|float| float.is_finite());
             out += before;
             out += &match float {
-                Some(float) if odd_decimal == OddDecimal::Float && !is_key => format!("{float:e}"),
+                Some(float) if odd_decimal == NonIntegerDigits::Float && !is_key => format!("{float:e}"),
                 _ => format!("'{word}'"),
             };
             copied = at.end;
@@ -35,7 +35,7 @@ pub fn normalize(yaml: &str, odd_decimal: OddDecimal) -> String {
 
 /// Whether a word must be read as a string: a number that overflows, such as the commit `123e456`, or a keyword in
 /// mixed case.
-fn is_text(word: &str) -> bool {
+fn needs_quoting(word: &str) -> bool {
     let is_keyword =
         ["null", "true", "false", "yes", "no", "on", "off"].iter().any(|known| word.eq_ignore_ascii_case(known));
     let is_mixed = || word.contains(char::is_lowercase) && word[1..].contains(char::is_uppercase);
@@ -43,7 +43,7 @@ fn is_text(word: &str) -> bool {
 }
 
 /// Whether a word looks like an integer, but needs more than 64 bits, or has an 8 or a 9 after a leading zero.
-fn is_odd_integer(word: &str) -> bool {
+fn is_invalid_integer(word: &str) -> bool {
     let unsigned = word.strip_prefix(['-', '+']).unwrap_or(word);
     if !unsigned.starts_with(|first: char| first.is_ascii_digit()) {
         return false;
@@ -76,10 +76,10 @@ mod tests {
             (hex, &format!("'{hex}'")),
         ] {
             let yaml = format!("{word}: [{word}]");
-            assert_eq!(normalize(&yaml, OddDecimal::Float), format!("'{word}': [{untyped}]"));
-            assert_eq!(normalize(&yaml, OddDecimal::Text), format!("'{word}': ['{word}']"));
+            assert_eq!(normalize(&yaml, NonIntegerDigits::Float), format!("'{word}': [{untyped}]"));
+            assert_eq!(normalize(&yaml, NonIntegerDigits::Text), format!("'{word}': ['{word}']"));
         }
         let plain = "[0, 0644, 0xff, 0x, 0é, 08a, 0.8, '08', 18446744073709551615, -9223372036854775808, 2027-01-08]";
-        assert_eq!(normalize(plain, OddDecimal::Float), plain);
+        assert_eq!(normalize(plain, NonIntegerDigits::Float), plain);
     }
 }

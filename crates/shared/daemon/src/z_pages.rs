@@ -10,8 +10,8 @@ use crate::health::Health;
 /// Adds both pages. `command` describes the flags of this process, and is called only when `/flagz` is requested.
 pub fn register(health: &Health, component: &'static str, command: fn() -> Command) {
     let started = Instant::now();
-    health.page("/statusz", move || page(component, "statusz", &status(started.elapsed().as_secs())));
-    health.page("/flagz", move || page(component, "flagz", &flags(command(), std::env::args_os().collect())));
+    health.add_page("/statusz", move || page(component, "statusz", &status(started.elapsed().as_secs())));
+    health.add_page("/flagz", move || page(component, "flagz", &flags(command(), std::env::args_os().collect())));
 }
 
 fn page(component: &str, name: &str, text: &str) -> (&'static str, String) {

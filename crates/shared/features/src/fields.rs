@@ -12,22 +12,22 @@ const TABLE: &str = include_str!("../data/fields.txt");
 
 /// What a field of a type is.
 #[derive(Clone, Copy)]
-enum Member {
+enum FieldKind {
     /// An object, or a list of objects, of this type.
     Parent(&'static str),
     /// A field behind this gate.
     Gated(&'static str),
 }
 
-type Members = Vec<(&'static str, Member)>;
+type Members = Vec<(&'static str, FieldKind)>;
 
 static TYPES: LazyLock<HashMap<&str, Members>> = LazyLock::new(|| {
     let mut types: HashMap<_, Members> = HashMap::new();
     for line in TABLE.lines().filter(|line| !line.starts_with('#')) {
         let words = Vec::from_iter(line.split(' '));
         let member = match words[2..] {
-            ["contains", name] => Member::Parent(name),
-            ["gate", gate] => Member::Gated(gate),
+            ["contains", name] => FieldKind::Parent(name),
+            ["gate", gate] => FieldKind::Gated(gate),
             _ => panic!("the built-in table of gated fields has four columns: {line:?}"),
         };
         types.entry(words[0]).or_default().push((words[1], member));
@@ -44,7 +44,7 @@ enum Step {
 
 /// A gated field that is set in an object.
 #[derive(Clone, Debug, PartialEq)]
-pub struct Found {
+pub struct GatedField {
     /// Upstream's name of the gate. It need not be a [`crate::Gate`].
     pub gate: &'static str,
     /// The field's value.
@@ -53,7 +53,7 @@ pub struct Found {
     name: &'static str,
 }
 
-impl Found {
+impl GatedField {
     /// Returns the field's path as validation errors show it, such as `spec.volumes[0].emptyDir.mode`.
     pub fn path(&self) -> String {
         let step = |step: &Step| match step {
@@ -97,23 +97,25 @@ fn descend<'a>(object: &'a mut Value, steps: &[Step]) -> Option<&'a mut Value> {
 }
 
 /// Returns whether a built-in kind or type, such as `Pod` or `PodTemplateSpec`, can contain gated fields.
-pub fn can_contain(kind: &str) -> bool {
+pub fn can_have_gated_fields(kind: &str) -> bool {
     TYPES.contains_key(kind)
 }
 
 /// Returns the gated fields that are set in an object of a built-in kind or type.
-pub fn find(kind: &str, object: &Value) -> Vec<Found> {
+pub fn find(kind: &str, object: &Value) -> Vec<GatedField> {
     let mut found = Vec::new();
     collect(kind, object, &mut Vec::new(), &mut found);
     found
 }
 
-fn collect(kind: &str, object: &Value, parents: &mut Vec<Step>, found: &mut Vec<Found>) {
+fn collect(kind: &str, object: &Value, parents: &mut Vec<Step>, found: &mut Vec<GatedField>) {
     for &(name, member) in TYPES.get(kind).into_iter().flatten() {
         let Some(value) = object.get(name).filter(|value| !value.is_null()) else { continue };
         match member {
-            Member::Gated(gate) => found.push(Found { gate, value: value.clone(), parents: parents.clone(), name }),
-            Member::Parent(inner) => {
+            FieldKind::Gated(gate) => {
+                found.push(GatedField { gate, value: value.clone(), parents: parents.clone(), name })
+            }
+            FieldKind::Parent(inner) => {
                 parents.push(Step::Field(name));
                 for (index, item) in value.as_array().into_iter().flatten().enumerate() {
                     parents.push(Step::Item(index));

@@ -59,7 +59,7 @@ impl Gate {
     }
 
     /// Returns the first version in which the gate is on by default.
-    pub const fn since(self) -> Option<Version> {
+    pub const fn default_on_since(self) -> Option<Version> {
         TABLE[self as usize].2
     }
 }
@@ -111,7 +111,7 @@ impl Features {
     }
 
     /// Like [`Self::is_on`], for a name in a data file. A name that is not a [`Gate`] is off.
-    pub fn is_named_on(self, name: &str) -> bool {
+    pub fn is_on_by_name(self, name: &str) -> bool {
         Gate::named(name).is_some_and(|gate| self.is_on(gate))
     }
 }
@@ -128,6 +128,6 @@ mod tests {
         let switched = latest.with(Gate::SELinuxMount, false).with(Gate::EmptyDirVolumeMode, true);
         let changed = Vec::from_iter(Gate::all().filter(|gate| switched.is_on(*gate) != latest.is_on(*gate)));
         assert_eq!(changed, [Gate::EmptyDirVolumeMode, Gate::SELinuxMount]);
-        assert!(latest.is_named_on("MemoryQoS") && !latest.is_named_on("Unknown"));
+        assert!(latest.is_on_by_name("MemoryQoS") && !latest.is_on_by_name("Unknown"));
     }
 }

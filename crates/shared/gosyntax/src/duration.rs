@@ -22,10 +22,10 @@ pub enum Error {
 
 /// Parses a duration with an optional sign. Returns `None` if it is malformed or beyond Go's limit of 292 years.
 pub fn nanoseconds(text: &str) -> Option<i64> {
-    unbounded(text)?.try_into().ok()
+    parse_nanoseconds(text)?.try_into().ok()
 }
 
-fn unbounded(text: &str) -> Option<i128> {
+fn parse_nanoseconds(text: &str) -> Option<i128> {
     let mut rest = text.strip_prefix(['-', '+']).unwrap_or(text);
     if matches!(rest, "" | "0") {
         return (rest == "0").then_some(0);
@@ -35,13 +35,13 @@ fn unbounded(text: &str) -> Option<i128> {
     while !rest.is_empty() {
         let (number, after) = rest.split_at(rest.find(|c| !in_number(c))?);
         let (unit, after) = after.split_at(after.find(in_number).unwrap_or(after.len()));
-        sum = sum.checked_add(term(number, unit)?)?;
+        sum = sum.checked_add(to_nanoseconds(number, unit)?)?;
         rest = after;
     }
     Some(if text.starts_with('-') { -sum } else { sum })
 }
 
-fn term(number: &str, unit: &str) -> Option<i128> {
+fn to_nanoseconds(number: &str, unit: &str) -> Option<i128> {
     let scale: i128 = match unit {
         "ns" => 1,
         "us" | "µs" | "μs" => 1_000,
@@ -62,7 +62,7 @@ fn term(number: &str, unit: &str) -> Option<i128> {
 
 /// Parses a duration that is not negative; it may exceed Go's limit. Use it as the `value_parser` of a flag.
 pub fn parse(text: &str) -> Result<Duration, Error> {
-    signed(text)?.try_into().map_err(|_| Error::Negative(text.to_owned()))
+    parse_signed(text)?.try_into().map_err(|_| Error::Negative(text.to_owned()))
 }
 
 /// Deserializes a configuration field with [`parse`], into a `Duration` or an `Option` of one.
@@ -71,18 +71,18 @@ pub fn deserialize<'de, D: Deserializer<'de>, T: From<Duration>>(from: D) -> Res
 }
 
 /// Parses a duration with an optional sign; it may exceed Go's limit.
-pub fn signed(text: &str) -> Result<SignedDuration, Error> {
-    unbounded(text).and_then(SignedDuration::try_from_nanos_i128).ok_or_else(|| Error::Invalid(text.to_owned()))
+pub fn parse_signed(text: &str) -> Result<SignedDuration, Error> {
+    parse_nanoseconds(text).and_then(SignedDuration::try_from_nanos_i128).ok_or_else(|| Error::Invalid(text.to_owned()))
 }
 
 /// Deserializes a configuration field with [`parse_signed`].
 pub fn deserialize_signed<'de, D: Deserializer<'de>>(from: D) -> Result<SignedDuration, D::Error> {
-    signed(&String::deserialize(from)?).map_err(D::Error::custom)
+    parse_signed(&String::deserialize(from)?).map_err(D::Error::custom)
 }
 
 /// Like [`deserialize_signed`], for a field that may be null.
 pub fn deserialize_optional<'de, D: Deserializer<'de>>(from: D) -> Result<Option<SignedDuration>, D::Error> {
-    Option::<String>::deserialize(from)?.as_deref().map(signed).transpose().map_err(D::Error::custom)
+    Option::<String>::deserialize(from)?.as_deref().map(parse_signed).transpose().map_err(D::Error::custom)
 }
 
 #[cfg(test)]

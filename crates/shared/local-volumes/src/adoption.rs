@@ -44,15 +44,15 @@ mod tests {
 
     #[test]
     fn the_pv_and_pvc_of_an_adoption_bind() {
-        assert_eq!(adoption_manifest(&Record::at("/data/v"), None), None);
+        assert_eq!(adoption_manifest(&Record::from_path("/data/v"), None), None);
         for (is_local, is_limited) in [(true, false), (false, false), (false, true)] {
-            let record = Record { claim: "db/data".into(), node: "n".into(), is_local, ..Record::at("/data/v") };
+            let record = Record { claim: "db/data".into(), node: "n".into(), is_local, ..Record::from_path("/data/v") };
             let record = Record { is_limited, ..record };
             let items = adoption_manifest(&record, Some("host")).expect("a manifest")["items"].take();
             let (volume, claim) = from_value(items).expect("a PV and a PVC");
             assert!(api::volumes::is_promised(&volume, &claim));
-            assert_eq!(crate::limited::is_limited(&volume), is_limited);
-            assert_eq!(api::volumes::mismatch(&volume, &claim), None);
+            assert_eq!(crate::limited::is_size_limited(&volume), is_limited);
+            assert_eq!(api::volumes::mismatch_reason(&volume, &claim), None);
             assert_eq!(
                 (crate::volume::directory(&volume), crate::volume::node_name(&volume)),
                 (Some(&*record.path), Some("n"))

@@ -1,7 +1,7 @@
 //! Volumes of the built-in provisioner: the protocol between the PV controller, the kubelet and the `volumes` commands.
 //!
-//! A node keeps a [`VolumeRecord`] of each directory, and lists the UIDs of their PVs in its
-//! [`NODE_VOLUMES_ANNOTATION`] annotation. It deletes a directory only when [`decide`] says so. The controller keeps
+//! A node keeps a [`Record`] of each directory, and lists the UIDs of their PVs in its
+//! [`HELD`] annotation. It deletes a directory only when [`decide`] says so. The controller keeps
 //! [`FINALIZER`] on the PV until the UID leaves that list.
 //!
 //! [`limited`] describes volumes whose size is enforced, and [`moves`] how a volume changes its node or class.
@@ -18,8 +18,8 @@ mod volume;
 pub use adoption::adoption_manifest;
 pub use new_volume::{new_volume, parent_directory};
 pub use reclaim::{Decision, decide, owns_legacy_directory};
-pub use record::{CLAIM_LINKS, DEFAULT_PARENT, LEGACY_RECORDS, RECORD_COPIES, RECORDS, Record, Successor};
+pub use record::{CLAIM_LINKS, DEFAULT_PARENT, LEGACY_RECORDS, MoveDestination, RECORD_COPIES_DIR, RECORDS, Record};
 pub use volume::{
     CREATED, FINALIZER, HELD, VOLUME_TYPE, affinity, bytes, capacity, directory, format_bytes, is_built_in,
-    is_provisioned, is_unrelated, node_name, request,
+    is_no_relationship_error, is_provisioned, node_name, request,
 };

@@ -1,6 +1,6 @@
 //! Volumes whose size is enforced. Each is an ext4 file system in a preallocated file, at the path of its PV.
 //!
-//! A kubelet publishes a [`CapacityReport`] of its free space. The scheduler and the provisioner subtract the volumes
+//! A kubelet publishes a [`Report`] of its free space. The scheduler and the provisioner subtract the volumes
 //! that it has not created yet.
 
 use std::collections::BTreeMap;
@@ -14,13 +14,13 @@ use serde::{Deserialize, Serialize};
 pub use crate::volume::LIMITED as PROVISIONER;
 use crate::volume::{CREATED, annotation, capacity, directory, format_bytes, node_name};
 
-/// Node annotation with a [`CapacityReport`] in JSON.
-pub const REPORT: &str = "local.coxswain.io/room";
+/// Node annotation with a [`Report`] in JSON.
+pub const CAPACITY_ANNOTATION: &str = "local.coxswain.io/room";
 const MIB: u64 = 1 << 20;
 /// A smaller file system would be mostly journal.
 const MIN_IMAGE_BYTES: u64 = 16 * MIB;
 
-pub fn is_limited(volume: &PersistentVolume) -> bool {
+pub fn is_size_limited(volume: &PersistentVolume) -> bool {
     annotation(volume, PROVISIONED_BY) == Some(PROVISIONER)
 }
 
@@ -31,7 +31,7 @@ pub fn image_bytes(capacity: u64) -> u64 {
 
 /// Returns the node and the size of a size-limited PV in `parent` whose image has not been created yet.
 pub fn pending_image<'a>(volume: &'a PersistentVolume, parent: &str) -> Option<(&'a str, u64)> {
-    let is_pending = is_limited(volume) && annotation(volume, CREATED).is_none();
+    let is_pending = is_size_limited(volume) && annotation(volume, CREATED).is_none();
     (is_pending && directory(volume)?.parent() == Some(Path::new(parent))).then_some(())?;
     Some((node_name(volume)?, image_bytes(capacity(volume)?)))
 }
@@ -39,7 +39,7 @@ pub fn pending_image<'a>(volume: &'a PersistentVolume, parent: &str) -> Option<(
 /// A node's free space for size-limited volumes in one directory.
 #[derive(Clone, Debug, Deserialize, PartialEq, Eq, Serialize)]
 #[serde(untagged)]
-pub enum Room {
+pub enum FreeCapacity {
     /// The bytes that can be taken without crossing an eviction threshold.
     Bytes(u64),
     /// Why sizes cannot be enforced there.
@@ -55,19 +55,19 @@ pub struct Report {
     pub problem: Option<String>,
     /// The free space in the default directory and in each that has a volume. Nodes cannot read StorageClasses, so they
     /// know no other directories.
-    pub directories: BTreeMap<String, Room>,
+    pub directories: BTreeMap<String, FreeCapacity>,
 }
 
 /// Why a node cannot take a size-limited volume.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Refusal {
+pub enum CapacityError {
     /// The node cannot enforce sizes, for this reason.
     Unsupported(String),
     /// Only this many bytes are left.
     NoRoom(u64),
 }
 
-impl std::fmt::Display for Refusal {
+impl std::fmt::Display for CapacityError {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         match self {
             Self::Unsupported(why) => write!(f, "cannot enforce volume sizes: {why}"),
@@ -79,14 +79,16 @@ impl std::fmt::Display for Refusal {
 impl Report {
     /// Reads the report of a Node. Kubelets of earlier releases have none.
     pub fn of(node: &ObjectMeta) -> Option<Self> {
-        serde_json::from_str(node.annotations.as_ref()?.get(REPORT)?).ok()
+        serde_json::from_str(node.annotations.as_ref()?.get(CAPACITY_ANNOTATION)?).ok()
     }
 
     /// Whether `measured` differs enough to be published in place of this report. Every Node update reaches all its
     /// watchers, so a change of up to 5% does not count.
     pub fn is_outdated_by(&self, measured: &Self) -> bool {
-        let differs = |(old, new): (&Room, &Room)| match (old, new) {
-            (Room::Bytes(old), Room::Bytes(new)) => old.abs_diff(*new) > (old / 20).max(MIN_IMAGE_BYTES),
+        let differs = |(old, new): (&FreeCapacity, &FreeCapacity)| match (old, new) {
+            (FreeCapacity::Bytes(old), FreeCapacity::Bytes(new)) => {
+                old.abs_diff(*new) > (old / 20).max(MIN_IMAGE_BYTES)
+            }
             _ => old != new,
         };
         self.problem != measured.problem
@@ -96,12 +98,12 @@ impl Report {
 }
 
 /// Checks that images of `wanted` bytes fit into a node's directory, beside pending images of `promised` bytes.
-pub fn admit(report: Option<&Report>, parent: &str, promised: u64, wanted: u64) -> Result<(), Refusal> {
-    let report = report.ok_or_else(|| Refusal::Unsupported("its kubelet must be upgraded".to_owned()))?;
+pub fn check_capacity(report: Option<&Report>, parent: &str, promised: u64, wanted: u64) -> Result<(), CapacityError> {
+    let report = report.ok_or_else(|| CapacityError::Unsupported("its kubelet must be upgraded".to_owned()))?;
     match (&report.problem, report.directories.get(parent)) {
-        (Some(why), _) | (None, Some(Room::Problem(why))) => Err(Refusal::Unsupported(why.clone())),
-        (None, Some(Room::Bytes(free))) if free.saturating_sub(promised) < wanted => {
-            Err(Refusal::NoRoom(free.saturating_sub(promised)))
+        (Some(why), _) | (None, Some(FreeCapacity::Problem(why))) => Err(CapacityError::Unsupported(why.clone())),
+        (None, Some(FreeCapacity::Bytes(free))) if free.saturating_sub(promised) < wanted => {
+            Err(CapacityError::NoRoom(free.saturating_sub(promised)))
         }
         _ => Ok(()),
     }
@@ -119,15 +121,15 @@ mod tests {
 
     #[test]
     fn a_volume_needs_room_beside_those_that_are_promised() {
-        let unsupported = |why: &str| Err(Refusal::Unsupported(why.to_owned()));
-        assert_eq!(admit(Some(&report(json!(100))), "/v", 40, 60), Ok(()));
-        assert_eq!(admit(Some(&report(json!(100))), "/v", 41, 60), Err(Refusal::NoRoom(59)));
-        assert_eq!(admit(Some(&report(json!(100))), "/v", u64::MAX, 1), Err(Refusal::NoRoom(0)));
-        assert_eq!(admit(Some(&report(json!(0))), "/unknown", 0, 60), Ok(()));
-        assert_eq!(admit(Some(&report(json!("btrfs"))), "/v", 0, 1), unsupported("btrfs"));
+        let unsupported = |why: &str| Err(CapacityError::Unsupported(why.to_owned()));
+        assert_eq!(check_capacity(Some(&report(json!(100))), "/v", 40, 60), Ok(()));
+        assert_eq!(check_capacity(Some(&report(json!(100))), "/v", 41, 60), Err(CapacityError::NoRoom(59)));
+        assert_eq!(check_capacity(Some(&report(json!(100))), "/v", u64::MAX, 1), Err(CapacityError::NoRoom(0)));
+        assert_eq!(check_capacity(Some(&report(json!(0))), "/unknown", 0, 60), Ok(()));
+        assert_eq!(check_capacity(Some(&report(json!("btrfs"))), "/v", 0, 1), unsupported("btrfs"));
         let without_loop = Report { problem: Some("no loop".into()), ..Report::default() };
-        assert_eq!(admit(Some(&without_loop), "/unknown", 0, 1), unsupported("no loop"));
-        assert_eq!(admit(None, "/v", 0, 1), unsupported("its kubelet must be upgraded"));
+        assert_eq!(check_capacity(Some(&without_loop), "/unknown", 0, 1), unsupported("no loop"));
+        assert_eq!(check_capacity(None, "/v", 0, 1), unsupported("its kubelet must be upgraded"));
     }
 
     #[test]

@@ -15,9 +15,9 @@ use crate::volume::annotation;
 /// Annotation of the source PV, with a [`Move`] in JSON.
 pub const MOVE: &str = "local.coxswain.io/move";
 /// Annotation of the target PV, with the name of the source PV.
-pub const INCOMING: &str = "local.coxswain.io/incoming";
+pub const MOVE_SOURCE_ANNOTATION: &str = "local.coxswain.io/incoming";
 /// Annotation of the target PV, with the comma-separated names of the PVs that had its data before, the latest first.
-pub const REPLACES: &str = "local.coxswain.io/replaces";
+pub const REPLACES_ANNOTATION: &str = "local.coxswain.io/replaces";
 /// Annotation of a source PV that blocks pods, with the time from which the PV controller finishes or undoes the move. The
 /// controller sets it, and a running command keeps removing it, so their clocks need not agree.
 pub const DEADLINE: &str = "local.coxswain.io/move-deadline";
@@ -26,9 +26,9 @@ pub const TAKEOVER_AFTER: Duration = Duration::from_secs(60);
 /// Node annotation with the comma-separated UIDs of the PVs that the node has recorded as stale copies.
 pub const SUPERSEDED: &str = "local.coxswain.io/superseded";
 /// Annotation with which an administrator lets pods use a stale copy. Its value is the name of the PV that was lost.
-pub const USE_STALE: &str = "local.coxswain.io/use-stale-copy";
+pub const USE_STALE_ANNOTATION: &str = "local.coxswain.io/use-stale-copy";
 /// The error for a command whose move has changed without it.
-pub const TAKEN_OVER: &str = "another command or the PV controller has taken over the move";
+pub const TAKEN_OVER_MESSAGE: &str = "another command or the PV controller has taken over the move";
 /// The first component of the kubelet's paths, `POST /localVolumes/PV_NAME/OPERATION`.
 pub const ROUTE: &str = "localVolumes";
 /// The protocol to which the operations `send` and `receive` upgrade.
@@ -102,14 +102,14 @@ impl Move {
 
     /// Returns the move in another phase, without what only `Paused` and `Switching` need.
     #[must_use]
-    pub fn entering(&self, phase: Phase) -> Self {
+    pub fn with_phase(&self, phase: Phase) -> Self {
         Self { phase, claim: None, follows: None, ..self.clone() }
     }
 }
 
 /// Whether the PV is the target of an unfinished move.
-pub fn is_incoming(volume: &PersistentVolume) -> bool {
-    annotation(volume, INCOMING).is_some()
+pub fn is_move_target(volume: &PersistentVolume) -> bool {
+    annotation(volume, MOVE_SOURCE_ANNOTATION).is_some()
 }
 
 /// Returns the PVC UID that a target PV names while it is copied. No PVC has it, so the PV binds to none.
@@ -119,30 +119,30 @@ pub fn placeholder_uid(target: &str) -> &str {
 
 /// Returns the namespace and name of the PVC that is being replaced for this target PV. No other volume may be bound
 /// to a PVC of that name, whoever creates it, or its pods would start without their data.
-pub fn reserved_name(volume: &PersistentVolume) -> Option<(&str, &str)> {
-    let claim = api::volumes::claim_ref(volume).filter(|_| is_incoming(volume))?;
+pub fn reserved_pvc_name(volume: &PersistentVolume) -> Option<(&str, &str)> {
+    let claim = api::volumes::claim_ref(volume).filter(|_| is_move_target(volume))?;
     (claim.uid.as_deref() != Some(placeholder_uid(volume.metadata.name.as_ref()?))).then_some(())?;
     Some((claim.namespace.as_ref()?, claim.name.as_ref()?))
 }
 
 /// Whether [`reserved_pvc_name`] is that of this PVC.
-pub fn reserves(volume: &PersistentVolume, claim: &PersistentVolumeClaim) -> bool {
+pub fn is_reserved_for(volume: &PersistentVolume, claim: &PersistentVolumeClaim) -> bool {
     let own = claim.metadata.namespace.as_deref().zip(claim.metadata.name.as_deref());
-    own.is_some() && reserved_name(volume) == own
+    own.is_some() && reserved_pvc_name(volume) == own
 }
 
 /// Returns why no pod may start with this PV. The text follows the name of the PVC in a message.
 pub fn blocking_reason(volume: &PersistentVolume) -> Option<String> {
     let moving =
         || "is being moved; if `volumes move` was interrupted, the cluster takes over after a minute".to_owned();
-    if is_incoming(volume) {
+    if is_move_target(volume) {
         return Some(moving());
     }
     match Move::of(volume)? {
         Ok(Move { phase: Phase::Copying | Phase::Aborting, .. }) => None,
         Ok(Move { phase: Phase::Moved, target, .. }) => Some(format!(
             "has a PersistentVolume whose data was moved to {target}; to use the stale copy, replace its annotation \
-             {MOVE} with {USE_STALE}={target}"
+             {MOVE} with {USE_STALE_ANNOTATION}={target}"
         )),
         _ => Some(moving()),
     }
@@ -151,7 +151,7 @@ pub fn blocking_reason(volume: &PersistentVolume) -> Option<String> {
 /// The response of the operation `prepare`.
 #[derive(Clone, Copy, Debug, Default, Deserialize, Serialize)]
 #[serde(default, rename_all = "camelCase")]
-pub struct Space {
+pub struct VolumeSpace {
     /// The disk usage of the volume's files.
     pub used_bytes: u64,
     /// The bytes that can still be written to the volume without filling it or causing evictions.
@@ -194,7 +194,7 @@ mod tests {
             (phase("Moved"), true),
             (phase("AddedLater"), true),
             (json!({MOVE: "{"}), true),
-            (json!({INCOMING: "pvc-1"}), true),
+            (json!({MOVE_SOURCE_ANNOTATION: "pvc-1"}), true),
         ] {
             let volume = from_value(json!({"metadata": {"annotations": annotations}})).expect("a PV");
             assert_eq!(blocking_reason(&volume).is_some(), is_held, "{annotations}");

@@ -74,7 +74,7 @@ mod tests {
     fn only_the_recorded_pv_orders_a_deletion() {
         let record = Record::of(&released_with("/status/phase", json!("Bound")), "n").expect("provisioned");
         assert_eq!(decide(&record, None), Decision::Orphaned);
-        let stale = Record { moved_to: Some(crate::record::Successor::default()), ..record.clone() };
+        let stale = Record { moved_to: Some(crate::record::MoveDestination::default()), ..record.clone() };
         assert_eq!(decide(&stale, Some(&released_with("/status/phase", json!("Released")))), Decision::Disown);
         for (pointer, value, expected) in [
             ("/status/phase", json!("Released"), Decision::Delete),
@@ -96,7 +96,7 @@ mod tests {
     #[test]
     fn a_migrated_record_does_not_trust_a_restored_pv_until_it_is_bound() {
         for (created, phase, expected) in [(60, "Released", true), (59, "Released", false), (59, "Bound", true)] {
-            let record = Record { legacy_created: Some(created), ..Record::at("/data/v") };
+            let record = Record { legacy_created: Some(created), ..Record::from_path("/data/v") };
             let volume = released_with("/status/phase", json!(phase));
             assert_eq!(owns_legacy_directory(&record, &volume), expected, "{created} {phase}");
             assert_eq!(decide(&record, Some(&volume)), Decision::Keep);

@@ -6,7 +6,7 @@ use api::volumes::claim_ref;
 use k8s_openapi::api::core::v1::PersistentVolume;
 use serde::{Deserialize, Serialize};
 
-use crate::moves::{Move, REPLACES, USE_STALE, placeholder_uid};
+use crate::moves::{Move, REPLACES_ANNOTATION, USE_STALE_ANNOTATION, placeholder_uid};
 use crate::volume::{annotation, directory};
 
 /// The directory in which the default StorageClass creates volumes on kubeadm hosts.
@@ -14,7 +14,7 @@ pub const DEFAULT_PARENT: &str = "/var/lib/coxswain-volumes";
 /// Folder in the kubelet's root directory with one JSON record per volume, named after the PV.
 pub const RECORDS: &str = "local-volumes";
 /// Folder beside the volume directories with copies of their records, which survive a reset of the node.
-pub const RECORD_COPIES: &str = ".records";
+pub const RECORD_COPIES_DIR: &str = ".records";
 /// Folder in the kubelet's root directory in which format versions 1 and 2 store only each volume's path.
 pub const LEGACY_RECORDS: &str = "provisioned";
 /// Folders in a pod's directory with a symlink to the host path of each PVC: the current one, then that of versions 1 and 2.
@@ -49,7 +49,7 @@ pub struct Record {
     pub legacy_created: Option<i64>,
     /// Set if this is a stale copy. It outlives the directory, because a restored cluster knows nothing of the move.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub moved_to: Option<Successor>,
+    pub moved_to: Option<MoveDestination>,
     /// The PVs from which the data was moved here.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub replaces: Vec<String>,
@@ -58,7 +58,7 @@ pub struct Record {
 /// The volume to which the data of another was moved.
 #[derive(Clone, Debug, Default, Deserialize, PartialEq, Eq, Serialize)]
 #[serde(default)]
-pub struct Successor {
+pub struct MoveDestination {
     /// The name of its PV.
     pub volume: String,
     /// Its node.
@@ -71,7 +71,7 @@ impl Record {
         let (spec, claim) = (volume.spec.as_ref()?, claim_ref(volume).cloned().unwrap_or_default());
         let capacity = spec.capacity.as_ref().and_then(|all| all.get("storage"));
         let committed = Move::of(volume).and_then(Result::ok).filter(Move::is_committed);
-        let replaces = annotation(volume, REPLACES).into_iter().flat_map(|list| list.split(','));
+        let replaces = annotation(volume, REPLACES_ANNOTATION).into_iter().flat_map(|list| list.split(','));
         Some(Self {
             path: directory(volume)?.to_owned(),
             node: node.to_owned(),
@@ -82,9 +82,9 @@ impl Record {
             capacity: capacity.map(|size| size.0.clone()).unwrap_or_default(),
             access_modes: spec.access_modes.clone().unwrap_or_default(),
             is_local: spec.local.is_some(),
-            is_limited: crate::limited::is_limited(volume),
+            is_limited: crate::limited::is_size_limited(volume),
             legacy_created: None,
-            moved_to: committed.map(|Move { target, node, .. }| Successor { volume: target, node }),
+            moved_to: committed.map(|Move { target, node, .. }| MoveDestination { volume: target, node }),
             replaces: replaces.map(str::to_owned).collect(),
         })
     }
@@ -100,7 +100,7 @@ impl Record {
     }
 
     /// Whether the data was moved or adopted here, and has not moved on. Other PVs are named after their PVC's UID.
-    pub fn is_successor(&self) -> bool {
+    pub fn was_moved_or_adopted(&self) -> bool {
         let has_other_claim = !self.claim_uid.is_empty() && self.claim_uid != placeholder_uid(self.name());
         self.moved_to.is_none() && (has_other_claim || !self.replaces.is_empty())
     }
@@ -113,14 +113,14 @@ impl Record {
                 "the move to {name} has finished before, and the cluster was restored; pass --abort, and adopt {name}"
             ));
         }
-        let Successor { volume: target, node } = self.moved_to.as_ref().filter(|_| live.moved_to.is_none())?;
-        (annotation(volume, USE_STALE) != Some(target)).then(|| {
+        let MoveDestination { volume: target, node } = self.moved_to.as_ref().filter(|_| live.moved_to.is_none())?;
+        (annotation(volume, USE_STALE_ANNOTATION) != Some(target)).then(|| {
             format!(
                 "PersistentVolume {name} is stale: its data was moved to {target} on node {node}, and the cluster was \
                  restored from an earlier backup. To use the current data, scale the workload to 0, delete PVC {}, run \
                  `kubeadm volumes adopt {target} | kubectl apply -f -` on {node} (`coxswain volumes` in a local \
                  cluster), and scale the workload up. Only if that copy is lost, run `kubectl annotate pv {name} \
-                 {USE_STALE}={target}`",
+                 {USE_STALE_ANNOTATION}={target}`",
                 live.claim
             )
         })
@@ -136,7 +136,7 @@ impl Record {
         }
     }
 
-    pub fn at(path: impl Into<PathBuf>) -> Self {
+    pub fn from_path(path: impl Into<PathBuf>) -> Self {
         Self { path: path.into(), ..Self::default() }
     }
 
@@ -152,7 +152,7 @@ impl Record {
 
     /// Returns the path of the record's copy for a volume directory.
     pub fn copy_path(directory: &Path) -> PathBuf {
-        directory.with_file_name(RECORD_COPIES).join(directory.file_name().unwrap_or_default())
+        directory.with_file_name(RECORD_COPIES_DIR).join(directory.file_name().unwrap_or_default())
     }
 }
 
@@ -183,8 +183,8 @@ mod tests {
             (phase("Copying"), true),
             (phase("Paused"), true),
             (phase("Moved"), false),
-            (json!({USE_STALE: "pvc-earlier"}), true),
-            (json!({USE_STALE: "pvc-2"}), false),
+            (json!({USE_STALE_ANNOTATION: "pvc-earlier"}), true),
+            (json!({USE_STALE_ANNOTATION: "pvc-2"}), false),
         ] {
             let restored = volume("1", annotations.clone());
             assert_eq!(stale.stale_reason(&restored).is_some(), is_refused, "{annotations}");
@@ -194,17 +194,17 @@ mod tests {
 
     #[test]
     fn a_finished_copy_never_becomes_a_partial_one_again() {
-        let [incoming, bound] = ["1", "c"].map(|uid| volume(uid, json!({REPLACES: "pvc-0"})));
+        let [incoming, bound] = ["1", "c"].map(|uid| volume(uid, json!({REPLACES_ANNOTATION: "pvc-0"})));
         let partial = Record::of(&incoming, "b").expect("provisioned");
         let finished = partial.after_move(&bound).expect("bound");
         assert_eq!((partial.stale_reason(&incoming), finished.stale_reason(&bound)), (None, None));
-        assert!(finished.stale_reason(&incoming).is_some() && finished.is_successor());
+        assert!(finished.stale_reason(&incoming).is_some() && finished.was_moved_or_adopted());
     }
 
     #[test]
     fn only_a_whole_record_of_the_named_volume_is_parsed() {
         let text = br#"{"path":"/data/pvc-1","uid":"u","claimUid":"c","addedLater":1}"#;
-        let expected = Record { uid: "u".into(), claim_uid: "c".into(), ..Record::at("/data/pvc-1") };
+        let expected = Record { uid: "u".into(), claim_uid: "c".into(), ..Record::from_path("/data/pvc-1") };
         assert_eq!(Record::parse("pvc-1", text), Some(expected));
         assert_eq!(Record::parse("pvc-2", text), None);
         assert_eq!(Record::parse("pvc-1", b"{}"), None);

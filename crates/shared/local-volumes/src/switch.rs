@@ -6,7 +6,7 @@
 use api::meta;
 use serde_json::Value;
 
-use crate::moves::{INCOMING, Move};
+use crate::moves::{MOVE_SOURCE_ANNOTATION, Move};
 
 /// Annotation of the new PVC, with the name of the target. It is set before the target is released, so that a
 /// delayed `volumes move` cannot delete a PVC that is in use.
@@ -21,7 +21,7 @@ pub enum Step {
     Delete,
     /// Create the PVC.
     Create,
-    /// Mark the PVC as [`MOVED_TO_ANNOTATION`], and let pods use the target.
+    /// Mark the PVC as [`ACCEPTED`], and let pods use the target.
     Release,
     /// Wait for the PV controller to bind the PVC.
     Wait,
@@ -34,7 +34,7 @@ pub enum Step {
 /// Returns the next step. Unless `requires_class`, a PVC of any class is accepted.
 pub fn next(state: &Move, source: &str, target: &Value, claim: Option<&Value>, requires_class: bool) -> Step {
     let (reserved_for, phase) = (target["spec"]["claimRef"]["uid"].as_str(), &target["status"]["phase"]);
-    if meta::annotation(target, INCOMING).is_none() {
+    if meta::annotation(target, MOVE_SOURCE_ANNOTATION).is_none() {
         return Step::Done;
     }
     if reserved_for.is_some() && reserved_for != claim.map(meta::uid) {
@@ -88,7 +88,7 @@ mod tests {
             (Some("3"), "Bound", claim("4", "new", "c", "Pending"), Step::Reserve),
             (None, "Available", claim("3", "other", "former", "Bound"), Step::Foreign),
         ] {
-            let mut target = json!({"metadata": {"annotations": {INCOMING: "old"}}, "status": {"phase": phase},
+            let mut target = json!({"metadata": {"annotations": {MOVE_SOURCE_ANNOTATION: "old"}}, "status": {"phase": phase},
                 "spec": {"claimRef": {"uid": reserved_for}}});
             assert_eq!(next(&state, "old", &target, claim.as_ref(), true), expected, "{target} {claim:?}");
             target["metadata"] = json!({});

@@ -85,6 +85,6 @@ pub fn node_name(volume: &PersistentVolume) -> Option<&str> {
 }
 
 /// Whether an API error is the Node authorizer's answer for a PV that does not exist or belongs to another node.
-pub fn is_unrelated(message: &str) -> bool {
+pub fn is_no_relationship_error(message: &str) -> bool {
     message.contains("no relationship found between node")
 }

@@ -33,7 +33,7 @@ pub async fn delete_udp(
     let work = move || {
         let (mut table, mut stale) = (Table::open(family)?, Vec::new());
         let udp = Attribute::CtaTupleOrig(vec![Tuple::Proto(vec![ProtoTuple::Protocol(Protocol::Udp)])]);
-        table.send(NLM_F_DUMP, ConntrackMessage::Get(vec![udp]), &by_protocol())?;
+        table.send(NLM_F_DUMP, ConntrackMessage::Get(vec![udp]), &protocol_filter())?;
         table.receive(|flow| {
             if destination_and_replier(&flow).is_some_and(|(destination, replier)| is_stale(destination, replier)) {
                 stale.push(identifying_attributes(flow));
@@ -102,7 +102,7 @@ impl Table {
 
 /// Encodes a filter that makes the kernel dump only the requested protocol. Kernels before 5.8 ignore it. The library
 /// lacks this attribute, and cannot mark an unknown one as nested.
-fn by_protocol() -> Vec<u8> {
+fn protocol_filter() -> Vec<u8> {
     let heads = [12, CTA_FILTER | NLA_F_NESTED, 8, CTA_FILTER_ORIG_FLAGS].map(u16::to_ne_bytes);
     [heads.as_flattened(), &FILTER_BY_PROTOCOL.to_ne_bytes()].concat()
 }

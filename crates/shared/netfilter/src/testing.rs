@@ -13,7 +13,7 @@ use nix::unistd::gettid;
 pub fn in_namespace<T: Send>(work: impl AsyncFnOnce() -> T + Send) -> T {
     thread::scope(|scope| {
         let inside = scope.spawn(|| {
-            enter();
+            enter_new_namespace();
             run(work())
         });
         inside.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic))
@@ -34,7 +34,7 @@ impl Namespace {
         let (jobs, queue) = mpsc::channel::<Job>();
         let (ready, started) = mpsc::channel();
         let thread = thread::spawn(move || {
-            enter();
+            enter_new_namespace();
             ready.send(gettid().as_raw()).expect("the creator waits");
             queue.iter().for_each(|job| job());
         });
@@ -83,7 +83,7 @@ pub fn command(line: &str) -> String {
     String::from_utf8_lossy(&output.stdout).into_owned()
 }
 
-fn enter() {
+fn enter_new_namespace() {
     unshare(CloneFlags::CLONE_NEWNET).expect("the test runs as root");
     command("ip link set lo up");
 }

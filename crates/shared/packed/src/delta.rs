@@ -4,34 +4,34 @@
 //! `length << 2 | source`, followed by an offset unless the source is [`COPY_AT_SAME_OFFSET`]. All numbers are varints.
 
 /// The shortest copy, and the number of bytes that are hashed to find one.
-const WORD: usize = 8;
+const MIN_MATCH_BYTES: usize = 8;
 /// A copy without an offset. It continues in the dictionary, as if the bytes since the last such copy had replaced
 /// equally many there.
-const ALIGNED: usize = 0;
+const COPY_AT_SAME_OFFSET: usize = 0;
 const FROM_DICTIONARY: usize = 1;
 /// The copy repeats an earlier part of the object, and may overlap itself.
 const FROM_OBJECT: usize = 2;
 /// The size of the hash table that finds repetitions within an object.
-const OBJECT_POSITIONS: usize = 1024;
+const OBJECT_HASH_SLOTS: usize = 1024;
 /// The search step grows by one after this many literals, so that random data is passed quickly.
-const ACCELERATION: usize = 128;
-const SAMPLES: usize = 64;
+const LITERALS_PER_STEP_INCREASE: usize = 128;
+const SIMILARITY_SAMPLES: usize = 64;
 
 /// Finds words in a dictionary. It is built once and serves many objects.
 #[derive(Debug)]
-pub struct Index {
+pub struct DictionaryIndex {
     /// A position for each hash. The length is a power of two.
     positions: Box<[u16]>,
     /// A Bloom filter of all words, with 16 bits for each of `positions`.
     filter: Box<[u16]>,
 }
 
-impl Index {
+impl DictionaryIndex {
     pub fn new(dictionary: &[u8]) -> Self {
         let slots = (dictionary.len() / 2).next_power_of_two();
         let (mut positions, mut filter) = (vec![0; slots], vec![0; slots]);
-        for (at, window) in dictionary.windows(WORD).enumerate() {
-            let (slot, bit) = locate(word(window, 0).unwrap_or(0), slots);
+        for (at, window) in dictionary.windows(MIN_MATCH_BYTES).enumerate() {
+            let (slot, bit) = locate(read_u64(window, 0).unwrap_or(0), slots);
             positions[slot] = at as u16;
             filter[slot] |= bit;
         }
@@ -40,12 +40,12 @@ impl Index {
 
     /// Estimates how well the dictionary fits an object. Higher is better.
     pub fn similarity(&self, object: &[u8]) -> usize {
-        let samples = (0..SAMPLES).filter_map(|n| word(object, n * object.len() / SAMPLES));
+        let samples = (0..SIMILARITY_SAMPLES).filter_map(|n| read_u64(object, n * object.len() / SIMILARITY_SAMPLES));
         samples.map(|word| locate(word, self.filter.len())).filter(|(slot, bit)| self.filter[*slot] & bit != 0).count()
     }
 }
 
-fn word(bytes: &[u8], at: usize) -> Option<u64> {
+fn read_u64(bytes: &[u8], at: usize) -> Option<u64> {
     bytes.get(at..)?.first_chunk().copied().map(u64::from_le_bytes)
 }
 
@@ -68,21 +68,21 @@ fn common_prefix(a: &[u8], b: &[u8]) -> usize {
 }
 
 /// Appends the block of `object` to `out`.
-pub fn encode(object: &[u8], dictionary: &[u8], index: &Index, out: &mut Vec<u8>) {
-    let mut seen = [u16::MAX; OBJECT_POSITIONS];
+pub fn encode(object: &[u8], dictionary: &[u8], index: &DictionaryIndex, out: &mut Vec<u8>) {
+    let mut seen = [u16::MAX; OBJECT_HASH_SLOTS];
     // The object is encoded up to `done`, which corresponds to `aligned` in the dictionary.
     let (mut at, mut done, mut aligned) = (0, 0, 0);
-    while let Some(wanted) = word(object, at) {
+    while let Some(wanted) = read_u64(object, at) {
         let indexed = index.positions[locate(wanted, index.positions.len()).0];
-        let earlier = std::mem::replace(&mut seen[locate(wanted, OBJECT_POSITIONS).0], at as u16);
+        let earlier = std::mem::replace(&mut seen[locate(wanted, OBJECT_HASH_SLOTS).0], at as u16);
         let (mut length, mut best) = (0, None);
         for (source, bytes, from) in [
-            (ALIGNED, dictionary, aligned + at - done),
+            (COPY_AT_SAME_OFFSET, dictionary, aligned + at - done),
             (FROM_DICTIONARY, dictionary, usize::from(indexed)),
             (FROM_OBJECT, object, usize::from(earlier)),
         ] {
             // A candidate can be longer than the best so far only if it also matches the next byte.
-            if word(bytes, from) == Some(wanted) && bytes.get(from + length) == object.get(at + length) {
+            if read_u64(bytes, from) == Some(wanted) && bytes.get(from + length) == object.get(at + length) {
                 let found = common_prefix(&bytes[from..], &object[at..]);
                 if found > length {
                     (length, best) = (found, Some((source, bytes, from)));
@@ -90,23 +90,23 @@ pub fn encode(object: &[u8], dictionary: &[u8], index: &Index, out: &mut Vec<u8>
             }
         }
         let Some((source, bytes, mut from)) = best else {
-            at += 1 + (at - done) / ACCELERATION;
+            at += 1 + (at - done) / LITERALS_PER_STEP_INCREASE;
             continue;
         };
         while at > done && from > 0 && object[at - 1] == bytes[from - 1] {
             (at, from, length) = (at - 1, from - 1, length + 1);
         }
-        put(out, at - done);
+        write_varint(out, at - done);
         out.extend_from_slice(&object[done..at]);
-        put(out, (length << 2) | source);
-        if source != ALIGNED {
-            put(out, from);
+        write_varint(out, (length << 2) | source);
+        if source != COPY_AT_SAME_OFFSET {
+            write_varint(out, from);
         }
         at += length;
         aligned = if source == FROM_OBJECT { aligned + at - done } else { from + length };
         done = at;
     }
-    put(out, object.len() - done);
+    write_varint(out, object.len() - done);
     out.extend_from_slice(&object[done..]);
 }
 
@@ -114,15 +114,15 @@ pub fn encode(object: &[u8], dictionary: &[u8], index: &Index, out: &mut Vec<u8>
 pub fn decode(mut block: &[u8], dictionary: &[u8], size: usize) -> Vec<u8> {
     let (mut out, mut aligned) = (Vec::with_capacity(size), 0);
     loop {
-        let literals = take(&mut block);
+        let literals = read_varint(&mut block);
         out.extend_from_slice(&block[..literals]);
         (block, aligned) = (&block[literals..], aligned + literals);
         if block.is_empty() {
             return out;
         }
-        let copy = take(&mut block);
+        let copy = read_varint(&mut block);
         let (length, source) = (copy >> 2, copy & 3);
-        let from = if source == ALIGNED { aligned } else { take(&mut block) };
+        let from = if source == COPY_AT_SAME_OFFSET { aligned } else { read_varint(&mut block) };
         if source == FROM_OBJECT {
             let end = out.len() + length;
             while out.len() < end {
@@ -136,7 +136,7 @@ pub fn decode(mut block: &[u8], dictionary: &[u8], size: usize) -> Vec<u8> {
     }
 }
 
-pub fn put(out: &mut Vec<u8>, mut number: usize) {
+pub fn write_varint(out: &mut Vec<u8>, mut number: usize) {
     while number >= 0x80 {
         out.push(number as u8 | 0x80);
         number >>= 7;
@@ -145,7 +145,7 @@ pub fn put(out: &mut Vec<u8>, mut number: usize) {
 }
 
 /// Reads a varint and advances `block` past it.
-pub fn take(block: &mut &[u8]) -> usize {
+pub fn read_varint(block: &mut &[u8]) -> usize {
     let (mut number, mut shift) = (0, 0);
     loop {
         let byte = block[0];
@@ -184,7 +184,7 @@ mod tests {
                 object.extend(part);
             }
             let mut block = Vec::new();
-            encode(&object, &dictionary, &Index::new(&dictionary), &mut block);
+            encode(&object, &dictionary, &DictionaryIndex::new(&dictionary), &mut block);
             assert!(decode(&block, &dictionary, object.len()) == object, "seed {seed}");
         }
     }

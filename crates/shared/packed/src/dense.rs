@@ -9,11 +9,11 @@ const MIN_BASE64_BYTES: usize = 1024;
 /// about an eighth.
 const PIECE_BYTES: usize = 16 << 10;
 /// Base64 can be nested: Helm encodes a release, and the Secret encodes that again.
-const MAX_LAYERS: usize = 2;
+const MAX_BASE64_LAYERS: usize = 2;
 
 /// A compressed object, such as a CRD or a Helm release.
 #[derive(Debug)]
-pub struct Dense {
+pub struct CompressedJson {
     size: usize,
     /// The object without its `strings`, as an LZ4 block.
     text: Box<[u8]>,
@@ -34,7 +34,7 @@ struct Base64 {
 impl Base64 {
     fn decode(at: usize, string: &[u8]) -> Option<Self> {
         let (mut decoded, mut layers) = (decode(string)?, 1);
-        while layers < MAX_LAYERS
+        while layers < MAX_BASE64_LAYERS
             && let Some(inner) = decode(&decoded)
         {
             (decoded, layers) = (inner, layers + 1);
@@ -58,7 +58,7 @@ fn encode(bytes: &[u8], layers: usize, out: &mut Vec<u8>) {
     BASE64_STANDARD.encode_slice(bytes, &mut out[start..]).expect("the room was made for it");
 }
 
-impl Dense {
+impl CompressedJson {
     /// Compresses any bytes.
     pub fn new(object: &[u8]) -> Self {
         let (mut text, mut strings) = (Vec::new(), Vec::new());
@@ -79,7 +79,7 @@ impl Dense {
     }
 
     /// Like [`Self::new`], but returns `None` unless it saves an eighth.
-    pub fn if_smaller(object: &[u8]) -> Option<Self> {
+    pub fn compress_if_smaller(object: &[u8]) -> Option<Self> {
         Some(Self::new(object)).filter(|dense| dense.held_bytes() <= object.len() - object.len() / 8)
     }
 
@@ -133,7 +133,7 @@ mod tests {
                 object.truncate(object.len().saturating_sub(*[0, 0, 1, 2].choose(rng).expect("not empty")));
                 object.extend(["\"", "\"", "=\"", "B=\"", "\\\"", "\":\"", ""].choose(rng).expect("not empty").bytes());
             }
-            let dense = Dense::new(&object);
+            let dense = CompressedJson::new(&object);
             assert!(dense.unpack() == object && dense.size() == object.len(), "seed {seed}");
         }
     }
@@ -142,7 +142,7 @@ mod tests {
     fn a_helm_release_takes_the_size_of_its_archive() {
         let rng = &mut StdRng::seed_from_u64(1);
         let secret = [br#"{"data":{"release":""#, &random_base64(rng, 50_000, 2)[..], br#""}}"#].concat();
-        assert!(Dense::if_smaller(&secret).is_some_and(|dense| dense.held_bytes() < 51_000));
-        assert!(Dense::if_smaller(&random_base64(rng, 50_000, 0)).is_none());
+        assert!(CompressedJson::compress_if_smaller(&secret).is_some_and(|dense| dense.held_bytes() < 51_000));
+        assert!(CompressedJson::compress_if_smaller(&random_base64(rng, 50_000, 0)).is_none());
     }
 }

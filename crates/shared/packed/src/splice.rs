@@ -11,25 +11,25 @@ const PROBE_BYTES: usize = 256;
 /// Limits the recursion of the comparison. Each level halves what is left to compare, and takes linear time.
 const MAX_DEPTH: usize = 5;
 /// At most one byte in this many may differ from the base, because a delta keeps all of its base in memory.
-const MAX_DIFFERENT_SHARE: usize = 8;
+const MAX_DIFFERENCE_DIVISOR: usize = 8;
 
 /// The differences of an object from a base, which the caller keeps.
 #[derive(Debug, Default)]
-pub struct Splice {
+pub struct VersionDelta {
     own: Vec<u8>,
     /// Each step copies a number of the delta's own bytes, and then a range of the base.
     steps: Vec<(usize, Range<usize>)>,
 }
 
-impl Splice {
+impl VersionDelta {
     /// Returns `None` if the two differ in more than an eighth.
     pub fn new(base: &[u8], object: &[u8]) -> Option<Self> {
-        let limit = base.len() / MAX_DIFFERENT_SHARE;
+        let limit = base.len() / MAX_DIFFERENCE_DIVISOR;
         if base.len().abs_diff(object.len()) > limit {
             return None;
         }
         let mut parts = Vec::new();
-        compare(base, 0..base.len(), object, MAX_DEPTH, &mut parts);
+        append_diff(base, 0..base.len(), object, MAX_DEPTH, &mut parts);
         (parts.iter().map(|(own, _)| own.len()).sum::<usize>() <= limit).then(|| Self {
             own: Vec::from_iter(parts.iter().map(|(own, _)| *own)).concat(),
             steps: parts.into_iter().map(|(own, range)| (own.len(), range)).collect(),
@@ -54,7 +54,7 @@ impl Splice {
 }
 
 /// Appends the parts that turn a range of the base into `new`.
-fn compare<'a>(
+fn append_diff<'a>(
     base: &[u8],
     range: Range<usize>,
     new: &'a [u8],
@@ -70,8 +70,8 @@ fn compare<'a>(
     // Schemas repeat long passages, so the nearest match is the likeliest.
     let found = probe.and_then(|probe| memmem::find_iter(new, probe).min_by_key(|at| at.abs_diff(new.len() / 2)));
     if let Some(at) = found {
-        compare(base, start..middle, &new[..at], depth - 1, parts);
-        compare(base, middle..end, &new[at..], depth - 1, parts);
+        append_diff(base, start..middle, &new[..at], depth - 1, parts);
+        append_diff(base, middle..end, &new[at..], depth - 1, parts);
     }
     parts.push((if found.is_some() { &[] } else { new }, end..range.end));
 }
@@ -106,7 +106,7 @@ mod tests {
                 let (end, inserted) = (object.len().min(at + rng.random_range(0..40)), rng.random_range(0..40));
                 object.splice(at..end, vec![255_u8; inserted]);
             }
-            let splice = Splice::new(&base, &object);
+            let splice = VersionDelta::new(&base, &object);
             if let Some(splice) = &splice {
                 assert!(splice.apply(&base) == object && splice.size() == object.len(), "seed {seed}");
             }
@@ -118,6 +118,8 @@ mod tests {
     #[test]
     fn an_object_that_needs_little_of_the_base_is_refused() {
         let base = Vec::from_iter((0..10_000).map(|n| u8::try_from(n % 251).expect("small")));
-        assert!(Splice::new(&base, &base[..5000]).is_none() && Splice::new(&base, &[255; 10_000]).is_none());
+        assert!(
+            VersionDelta::new(&base, &base[..5000]).is_none() && VersionDelta::new(&base, &[255; 10_000]).is_none()
+        );
     }
 }

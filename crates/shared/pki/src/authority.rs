@@ -20,22 +20,22 @@ const BACKDATE: SignedDuration = SignedDuration::from_mins(5);
 
 /// A certificate with its key, both in PEM.
 #[derive(Clone)]
-pub struct Pair {
+pub struct CertAndKey {
     pub cert_pem: String,
     pub key_pem: String,
 }
 
-impl Pair {
+impl CertAndKey {
     /// Returns whether the key matches the certificate. A key of an unsupported type is assumed to match.
     pub fn is_matched(&self) -> bool {
         let is_of =
             |key: PrivateKey| inspect::facts(&self.cert_pem).is_ok_and(|facts| facts.public_key == key.der_bytes());
-        key::private(self.key_pem.as_bytes()).map_or(true, is_of)
+        key::private_key(self.key_pem.as_bytes()).map_or(true, is_of)
     }
 }
 
 /// Omits the key, so that it is never logged.
-impl std::fmt::Debug for Pair {
+impl std::fmt::Debug for CertAndKey {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("Pair").field("cert_pem", &self.cert_pem).finish_non_exhaustive()
     }
@@ -87,7 +87,7 @@ impl std::fmt::Debug for Authority {
 
 impl Authority {
     /// Generates a self-signed CA.
-    pub fn create(common_name: &str, now: Timestamp) -> Result<Pair, Error> {
+    pub fn create(common_name: &str, now: Timestamp) -> Result<CertAndKey, Error> {
         Self::create_with(common_name, Algorithm::default(), AUTHORITY_LIFETIME, now)
     }
 
@@ -97,7 +97,7 @@ impl Authority {
         algorithm: Algorithm,
         lifetime: SignedDuration,
         now: Timestamp,
-    ) -> Result<Pair, Error> {
+    ) -> Result<CertAndKey, Error> {
         let mut params = params(common_name, now, lifetime)?;
         params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
         params.key_usages =
@@ -105,12 +105,12 @@ impl Authority {
         params.subject_alt_names = vec![SanType::DnsName(common_name.try_into()?)];
         let key = algorithm.generate()?;
         let cert = params.self_signed(&key)?;
-        Ok(Pair { cert_pem: cert.pem(), key_pem: key.serialize_pem() })
+        Ok(CertAndKey { cert_pem: cert.pem(), key_pem: key.serialize_pem() })
     }
 
     /// Loads a CA. During a rotation the PEM holds several certificates, and the one that matches the key is used.
-    pub fn load(pair: &Pair) -> Result<Self, Error> {
-        let key = key::private(pair.key_pem.as_bytes())?;
+    pub fn load(pair: &CertAndKey) -> Result<Self, Error> {
+        let key = key::private_key(pair.key_pem.as_bytes())?;
         let is_own = |pem: &&str| inspect::facts(pem).is_ok_and(|facts| facts.public_key == key.der_bytes());
         let cert_pem = inspect::each(&pair.cert_pem).find(is_own).ok_or(Error::Unpaired)?.to_owned();
         let issuer = Issuer::from_ca_cert_pem(&cert_pem, key)?;
@@ -140,15 +140,15 @@ impl Authority {
             return Err(Error::Expired(own.not_after));
         }
         params.not_before = backdated(now, lifetime)?;
-        params.not_after = time(end.min(own.not_after))?;
+        params.not_after = to_offset_date_time(end.min(own.not_after))?;
         Ok(())
     }
 
-    pub fn issue(&self, leaf: &Leaf, now: Timestamp) -> Result<Pair, Error> {
+    pub fn issue(&self, leaf: &Leaf, now: Timestamp) -> Result<CertAndKey, Error> {
         self.issue_for(leaf, LEAF_LIFETIME, now)
     }
 
-    pub fn issue_for(&self, leaf: &Leaf, lifetime: SignedDuration, now: Timestamp) -> Result<Pair, Error> {
+    pub fn issue_for(&self, leaf: &Leaf, lifetime: SignedDuration, now: Timestamp) -> Result<CertAndKey, Error> {
         let mut params = params(&leaf.common_name, now, lifetime)?;
         if let Some(organization) = &leaf.organization {
             params.distinguished_name.push(DnType::OrganizationName, organization.as_str());
@@ -164,7 +164,7 @@ impl Authority {
         params.subject_alt_names = leaf.names.iter().map(|name| alternative_name(name)).collect::<Result<_, _>>()?;
         let key = self.key_algorithm.generate()?;
         let draft = params.signed_by(&key, &self.issuer)?;
-        Ok(Pair { cert_pem: self.re_sign(draft.der(), None)?, key_pem: key.serialize_pem() })
+        Ok(CertAndKey { cert_pem: self.re_sign(draft.der(), None)?, key_pem: key.serialize_pem() })
     }
 }
 
@@ -191,15 +191,15 @@ fn params(common_name: &str, now: Timestamp, lifetime: SignedDuration) -> Result
     params.distinguished_name = DistinguishedName::new();
     params.distinguished_name.push(DnType::CommonName, common_name);
     params.not_before = backdated(now, lifetime)?;
-    params.not_after = time(now.checked_add(lifetime).map_err(|_| Error::Time)?)?;
+    params.not_after = to_offset_date_time(now.checked_add(lifetime).map_err(|_| Error::Time)?)?;
     Ok(params)
 }
 
 fn backdated(now: Timestamp, lifetime: SignedDuration) -> Result<time::OffsetDateTime, Error> {
-    time(now.checked_sub(BACKDATE.min(lifetime / 10)).map_err(|_| Error::Time)?)
+    to_offset_date_time(now.checked_sub(BACKDATE.min(lifetime / 10)).map_err(|_| Error::Time)?)
 }
 
-pub(crate) fn time(at: Timestamp) -> Result<time::OffsetDateTime, Error> {
+pub(crate) fn to_offset_date_time(at: Timestamp) -> Result<time::OffsetDateTime, Error> {
     time::OffsetDateTime::from_unix_timestamp(at.as_second()).map_err(|_| Error::Time)
 }
 

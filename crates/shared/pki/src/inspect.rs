@@ -12,7 +12,7 @@ use x509_parser::prelude::FromDer;
 use crate::error::Error;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Facts {
+pub struct CertificateInfo {
     pub common_name: String,
     pub organizations: Vec<String>,
     pub names: Vec<String>,
@@ -24,14 +24,14 @@ pub struct Facts {
     der: Vec<u8>,
 }
 
-impl Facts {
+impl CertificateInfo {
     /// Returns when to renew: after three fifths of the lifetime, so that renewal completes before two thirds.
-    pub fn renewal(&self) -> Timestamp {
+    pub fn renewal_time(&self) -> Timestamp {
         self.not_before + self.not_after.duration_since(self.not_before) * 3 / 5
     }
 
     pub fn renewal_due(&self, now: Timestamp) -> bool {
-        now >= self.renewal()
+        now >= self.renewal_time()
     }
 
     pub fn expired(&self, now: Timestamp) -> bool {
@@ -65,21 +65,21 @@ pub fn each(bundle: &str) -> impl Iterator<Item = &str> {
 }
 
 /// Reads the first certificate of a PEM text.
-pub fn facts(pem: &str) -> Result<Facts, Error> {
+pub fn facts(pem: &str) -> Result<CertificateInfo, Error> {
     facts_of(&der(pem)?)
 }
 
-pub fn facts_of(der: &[u8]) -> Result<Facts, Error> {
+pub fn facts_of(der: &[u8]) -> Result<CertificateInfo, Error> {
     let (_, cert) = X509Certificate::from_der(der).map_err(|e| Error::Parse(e.to_string()))?;
     let subject = cert.subject();
     let common_name = subject.iter_common_name().find_map(|value| value.as_str().ok()).unwrap_or_default();
     let organizations = subject.iter_organization().filter_map(|value| value.as_str().ok());
     let names = match cert.subject_alternative_name() {
-        Ok(Some(names)) => names.value.general_names.iter().filter_map(name).collect(),
+        Ok(Some(names)) => names.value.general_names.iter().filter_map(san_text).collect(),
         _ => Vec::new(),
     };
     let time = |at: x509_parser::time::ASN1Time| Timestamp::from_second(at.timestamp()).map_err(|_| Error::Time);
-    Ok(Facts {
+    Ok(CertificateInfo {
         common_name: common_name.to_owned(),
         organizations: organizations.map(str::to_owned).collect(),
         names,
@@ -92,7 +92,7 @@ pub fn facts_of(der: &[u8]) -> Result<Facts, Error> {
     })
 }
 
-fn name(name: &GeneralName<'_>) -> Option<String> {
+fn san_text(name: &GeneralName<'_>) -> Option<String> {
     match name {
         GeneralName::DNSName(name) => Some((*name).to_owned()),
         GeneralName::IPAddress(bytes) => match <[u8; 4]>::try_from(*bytes) {

@@ -13,7 +13,7 @@ use crate::error::Error;
 
 /// Returns the first private key of a file as PKCS #8 in PEM. RSA keys need at least 2048 bits.
 pub fn pkcs8(pem: &[u8]) -> Result<String, Error> {
-    private(pem).map(|key| to_pem("PRIVATE KEY", key.pkcs8()))
+    private_key(pem).map(|key| to_pem("PRIVATE KEY", key.pkcs8()))
 }
 
 /// Returns the `SubjectPublicKeyInfo` of each public key, certificate and private key of a file.
@@ -31,7 +31,7 @@ pub fn public(pem: &[u8]) -> Result<Vec<Vec<u8>>, Error> {
 }
 
 /// Returns the first private key of a file, if it is strong enough for certificates.
-pub(crate) fn private(pem: &[u8]) -> Result<PrivateKey, Error> {
+pub(crate) fn private_key(pem: &[u8]) -> Result<PrivateKey, Error> {
     first_private(pem).and_then(|key| if key.is_weak() { Err(Error::Key) } else { Ok(key) })
 }
 

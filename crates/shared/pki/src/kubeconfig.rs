@@ -5,21 +5,21 @@ use std::net::SocketAddr;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 
-use crate::authority::Pair;
+use crate::authority::CertAndKey;
 
 /// A kubeconfig with one context, `<user>@<cluster>`. JSON strings are YAML strings, so every value is quoted.
-pub fn render(cluster: &str, server: &str, ca_pem: &str, user: &str, identity: &Pair) -> String {
-    render_among(cluster, server, &[], ca_pem, user, identity)
+pub fn render(cluster: &str, server: &str, ca_pem: &str, user: &str, identity: &CertAndKey) -> String {
+    render_with_fallbacks(cluster, server, &[], ca_pem, user, identity)
 }
 
 /// Like [`render`], with the addresses of fallback API servers. Other clients, such as kubectl, ignore them.
-pub fn render_among(
+pub fn render_with_fallbacks(
     cluster: &str,
     server: &str,
     others: &[SocketAddr],
     ca_pem: &str,
     user: &str,
-    identity: &Pair,
+    identity: &CertAndKey,
 ) -> String {
     let others = match others {
         [] => String::new(),

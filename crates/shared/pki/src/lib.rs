@@ -16,6 +16,6 @@ pub mod request;
 pub mod signature;
 pub mod token;
 
-pub use authority::{Authority, Leaf, Pair, Usage, service_account_keys};
+pub use authority::{Authority, CertAndKey, Leaf, Usage, service_account_keys};
 pub use error::Error;
-pub use inspect::Facts;
+pub use inspect::CertificateInfo;

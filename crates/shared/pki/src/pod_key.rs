@@ -37,7 +37,7 @@ pub enum KeyType {
 }
 
 /// A new private key, with the request that proves its possession.
-pub struct Generated {
+pub struct GeneratedKey {
     /// The key as PKCS #8 in PEM.
     pub key_pem: String,
     /// A PKCS #10 request without subject or extensions, in DER.
@@ -61,7 +61,7 @@ impl KeyType {
     }
 
     /// Generates a key of this type.
-    pub fn generate(self) -> Result<Generated, Error> {
+    pub fn generate(self) -> Result<GeneratedKey, Error> {
         let (pkcs8, algorithm) = match self {
             Self::Rsa3072 => (Algorithm::Rsa3072.generate()?.serialize_der(), alg_id::RSA_PKCS1_SHA256),
             Self::Rsa4096 => (Algorithm::Rsa4096.generate()?.serialize_der(), alg_id::RSA_PKCS1_SHA256),
@@ -79,7 +79,7 @@ impl KeyType {
             }
         };
         let key = PrivateKey::from_der(&pkcs8).ok_or(Error::Key)?;
-        Ok(Generated { key_pem: key::to_pem("PRIVATE KEY", &pkcs8), stub_request: stub_request(&key, &algorithm)? })
+        Ok(GeneratedKey { key_pem: key::to_pem("PRIVATE KEY", &pkcs8), stub_request: stub_request(&key, &algorithm)? })
     }
 }
 
@@ -106,7 +106,7 @@ fn stub_request(key: &PrivateKey, algorithm: &[u8]) -> Result<Vec<u8>, Error> {
 
 /// Why a public key or a stub request is refused.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Refusal {
+pub enum KeyError {
     Malformed,
     UnknownType,
     /// An elliptic curve other than P-256, P-384 and P-521.
@@ -125,38 +125,38 @@ pub struct PublicKey {
 
 impl PublicKey {
     /// Parses a `SubjectPublicKeyInfo` in DER.
-    pub fn from_der(der: &[u8]) -> Result<Self, Refusal> {
-        let Ok(([], info)) = SubjectPublicKeyInfo::from_der(der) else { return Err(Refusal::Malformed) };
+    pub fn from_der(der: &[u8]) -> Result<Self, KeyError> {
+        let Ok(([], info)) = SubjectPublicKeyInfo::from_der(der) else { return Err(KeyError::Malformed) };
         let (algorithm, data) = (&info.algorithm.algorithm, info.subject_public_key.data.to_vec());
         let key_type = if *algorithm == OID_SIG_ED25519 {
-            info.algorithm.parameters.is_none().then_some(KeyType::Ed25519).ok_or(Refusal::Malformed)?
+            info.algorithm.parameters.is_none().then_some(KeyType::Ed25519).ok_or(KeyError::Malformed)?
         } else if *algorithm == OID_KEY_TYPE_EC_PUBLIC_KEY {
             match signature::curve(&info) {
-                _ if data.first() != Some(&UNCOMPRESSED_POINT) => return Err(Refusal::Malformed),
+                _ if data.first() != Some(&UNCOMPRESSED_POINT) => return Err(KeyError::Malformed),
                 Some(curve) if curve == OID_EC_P256 => KeyType::EcdsaP256,
                 Some(curve) if curve == OID_NIST_EC_P384 => KeyType::EcdsaP384,
                 Some(curve) if curve == OID_NIST_EC_P521 => KeyType::EcdsaP521,
-                _ => return Err(Refusal::Curve),
+                _ => return Err(KeyError::Curve),
             }
-        } else if let x509_parser::public_key::PublicKey::RSA(key) = info.parsed().map_err(|_| Refusal::Malformed)? {
+        } else if let x509_parser::public_key::PublicKey::RSA(key) = info.parsed().map_err(|_| KeyError::Malformed)? {
             match key.modulus.iter().skip_while(|byte| **byte == 0).count() * 8 {
                 3072 => KeyType::Rsa3072,
                 4096 => KeyType::Rsa4096,
-                bits => return Err(Refusal::RsaSize(bits)),
+                bits => return Err(KeyError::RsaSize(bits)),
             }
         } else {
-            return Err(Refusal::UnknownType);
+            return Err(KeyError::UnknownType);
         };
         Ok(Self { key_type, data })
     }
 
     /// Returns the key of a PKCS #10 request in DER, if that key has signed it.
-    pub fn from_request(der: &[u8]) -> Result<Self, Refusal> {
-        let Ok(([], request)) = X509CertificationRequest::from_der(der) else { return Err(Refusal::Malformed) };
+    pub fn from_request(der: &[u8]) -> Result<Self, KeyError> {
+        let Ok(([], request)) = X509CertificationRequest::from_der(der) else { return Err(KeyError::Malformed) };
         let info = &request.certification_request_info;
         let key = Self::from_der(info.subject_pki.raw)?;
         signature::verify(&info.subject_pki, &request.signature_algorithm, &request.signature_value, info.raw)
-            .map_err(|_| Refusal::Signature)?;
+            .map_err(|_| KeyError::Signature)?;
         Ok(key)
     }
 
@@ -190,14 +190,14 @@ mod tests {
     #[test]
     fn a_generated_request_is_signed_by_its_key() {
         for key_type in KeyType::ALL.into_iter().filter(|key_type| *key_type != KeyType::Rsa4096) {
-            let Generated { key_pem, mut stub_request } = key_type.generate().expect("a key");
+            let GeneratedKey { key_pem, mut stub_request } = key_type.generate().expect("a key");
             let public = PublicKey::from_request(&stub_request).expect("a valid request");
-            let private = key::private(key_pem.as_bytes()).expect("a key in PEM");
+            let private = key::private_key(key_pem.as_bytes()).expect("a key in PEM");
             assert_eq!((public.key_type, &*public.data), (key_type, private.der_bytes()));
             *stub_request.last_mut().expect("a signature") ^= 1;
-            assert_eq!(PublicKey::from_request(&stub_request), Err(Refusal::Signature), "{key_type:?}");
+            assert_eq!(PublicKey::from_request(&stub_request), Err(KeyError::Signature), "{key_type:?}");
             stub_request.push(0);
-            assert_eq!(PublicKey::from_request(&stub_request), Err(Refusal::Malformed));
+            assert_eq!(PublicKey::from_request(&stub_request), Err(KeyError::Malformed));
 
             let proof = match key_type {
                 KeyType::Ed25519 | KeyType::EcdsaP256 => private.sign(b"uid").expect("a signature"),
@@ -215,6 +215,6 @@ mod tests {
     #[test]
     fn short_rsa_keys_are_refused() {
         let key = Algorithm::Rsa2048.generate().expect("a key");
-        assert_eq!(PublicKey::from_der(&key.subject_public_key_info()), Err(Refusal::RsaSize(2048)));
+        assert_eq!(PublicKey::from_der(&key.subject_public_key_info()), Err(KeyError::RsaSize(2048)));
     }
 }

@@ -15,7 +15,7 @@ use x509_parser::pem::parse_x509_pem;
 use x509_parser::prelude::{FromDer as _, GeneralName, SubjectPublicKeyInfo, X509CertificationRequest};
 use x509_parser::public_key::PublicKey;
 
-use crate::authority::{self, Authority, Leaf, Pair};
+use crate::authority::{self, Authority, CertAndKey, Leaf};
 use crate::error::Error;
 use crate::key::{self, Algorithm};
 
@@ -23,10 +23,10 @@ use crate::key::{self, Algorithm};
 const MAX_BYTES: usize = 64 << 10;
 
 /// The positions of fields in a TBSCertificate (RFC 5280, 4.1).
-const ALGORITHM: usize = 2;
-const ISSUER: usize = 3;
-const SUBJECT: usize = 5;
-const KEY: usize = 6;
+const TBS_ALGORITHM_INDEX: usize = 2;
+const TBS_ISSUER_INDEX: usize = 3;
+const TBS_SUBJECT_INDEX: usize = 5;
+const TBS_KEY_INDEX: usize = 6;
 
 /// The key usages, by their names in the Kubernetes API.
 const KEY_USAGES: [(&str, KeyUsagePurpose); 9] = [
@@ -40,7 +40,7 @@ const KEY_USAGES: [(&str, KeyUsagePurpose); 9] = [
     ("encipher only", KeyUsagePurpose::EncipherOnly),
     ("decipher only", KeyUsagePurpose::DecipherOnly),
 ];
-const EXTENDED: [(&str, ExtendedKeyUsagePurpose); 7] = [
+const EXTENDED_KEY_USAGES: [(&str, ExtendedKeyUsagePurpose); 7] = [
     ("any", ExtendedKeyUsagePurpose::Any),
     ("server auth", ExtendedKeyUsagePurpose::ServerAuth),
     ("client auth", ExtendedKeyUsagePurpose::ClientAuth),
@@ -78,21 +78,21 @@ fn invalid_request(why: impl ToString) -> Error {
 ///
 /// Accepts RSA keys from 1,024 bits, because the key size is each signer's policy. [`Authority::sign`] needs 2,048.
 pub fn check(der: &[u8]) -> Result<(), Error> {
-    decode(der, SmallRsa::Accept).map(drop)
+    decode(der, SmallRsaPolicy::Accept).map(drop)
 }
 
 fn read(pem: &str) -> Result<Request, Error> {
-    decode(&parse_x509_pem(pem.as_bytes()).map_err(invalid_request)?.1.contents, SmallRsa::Reject)
+    decode(&parse_x509_pem(pem.as_bytes()).map_err(invalid_request)?.1.contents, SmallRsaPolicy::Reject)
 }
 
 /// How to treat an RSA key of fewer than 2,048 bits.
 #[derive(Clone, Copy, PartialEq)]
-enum SmallRsa {
+enum SmallRsaPolicy {
     Accept,
     Reject,
 }
 
-fn decode(der: &[u8], small_rsa: SmallRsa) -> Result<Request, Error> {
+fn decode(der: &[u8], small_rsa: SmallRsaPolicy) -> Result<Request, Error> {
     if der.len() > MAX_BYTES {
         return Err(invalid_request(format!("larger than {MAX_BYTES} bytes")));
     }
@@ -102,15 +102,15 @@ fn decode(der: &[u8], small_rsa: SmallRsa) -> Result<Request, Error> {
     }
     let info = &request.certification_request_info;
     let is_small = matches!(info.subject_pki.parsed(), Ok(PublicKey::RSA(rsa)) if rsa.modulus.len() < 2048 / 8);
-    if is_small && small_rsa == SmallRsa::Reject {
+    if is_small && small_rsa == SmallRsaPolicy::Reject {
         return Err(invalid_request("RSA key has fewer than 2048 bits"));
     }
     check_key(&info.subject_pki)?;
     let verify = if is_small { crate::signature::verify_small_rsa } else { crate::signature::verify };
     verify(&info.subject_pki, &request.signature_algorithm, &request.signature_value, info.raw)
         .map_err(invalid_request)?;
-    let (fields, raw_key) = (members(info.raw)?, info.subject_pki.raw.to_vec());
-    if fields.get(2) != Some(&raw_key) || members(&raw_key)?.len() != 2 {
+    let (fields, raw_key) = (sequence_members(info.raw)?, info.subject_pki.raw.to_vec());
+    if fields.get(2) != Some(&raw_key) || sequence_members(&raw_key)?.len() != 2 {
         return Err(invalid_request("malformed public key"));
     }
     let der::Name { common_name, organizations, der: raw_subject } = der::name(&fields[1])
@@ -118,7 +118,7 @@ fn decode(der: &[u8], small_rsa: SmallRsa) -> Result<Request, Error> {
     let requested = fields.get(3).map(|attributes| der::alternative_names(attributes)).transpose();
     let mut names = Vec::new();
     for der in requested.map_err(|_| invalid_request("malformed or duplicate extensions"))?.unwrap_or_default() {
-        names.extend(name(&GeneralName::from_der(&der).map_err(invalid_request)?.1)?);
+        names.extend(to_san(&GeneralName::from_der(&der).map_err(invalid_request)?.1)?);
     }
     let hosts = names.iter().filter(|name| matches!(name, SanType::DnsName(_) | SanType::IpAddress(_))).count();
     let subject = Subject { common_name, organizations, hosts, others: names.len() - hosts };
@@ -133,7 +133,7 @@ fn check_key(key: &SubjectPublicKeyInfo) -> Result<(), Error> {
     }
 }
 
-fn name(name: &GeneralName) -> Result<Option<SanType>, Error> {
+fn to_san(name: &GeneralName) -> Result<Option<SanType>, Error> {
     Ok(Some(match *name {
         GeneralName::DNSName(name) | GeneralName::RFC822Name(name) | GeneralName::URI(name)
             if name.chars().any(char::is_control) =>
@@ -168,7 +168,7 @@ pub fn hosts(pem: &str) -> Result<Vec<String>, Error> {
 }
 
 /// Generates a key of the given type. Returns a certificate request and the key, both in PEM.
-pub fn make(leaf: &Leaf, algorithm: Algorithm) -> Result<(String, String), Error> {
+pub fn generate_csr(leaf: &Leaf, algorithm: Algorithm) -> Result<(String, String), Error> {
     let (key, mut wanted) = (algorithm.generate()?, CertificateParams::default());
     wanted.subject_alt_names =
         leaf.names.iter().map(|name| authority::alternative_name(name)).collect::<Result<_, _>>()?;
@@ -201,7 +201,7 @@ fn serial_number() -> Result<SerialNumber, Error> {
     Ok(SerialNumber::from_slice(&bytes))
 }
 
-fn members(der: &[u8]) -> Result<Vec<Vec<u8>>, Error> {
+fn sequence_members(der: &[u8]) -> Result<Vec<Vec<u8>>, Error> {
     let all = yasna::parse_der(der, |reader| reader.collect_sequence_of(|member| member.read_der()));
     all.map_err(|error| Error::Parse(error.to_string()))
 }
@@ -210,7 +210,7 @@ fn sequence(members: &[Vec<u8>]) -> Vec<u8> {
     yasna::construct_der(|writer| writer.write_sequence(|all| members.iter().for_each(|der| all.next().write_der(der))))
 }
 
-pub fn in_pem(der: &[u8]) -> String {
+pub fn certificate_pem(der: &[u8]) -> String {
     key::to_pem("CERTIFICATE", der)
 }
 
@@ -233,7 +233,7 @@ impl Authority {
         groups: &[String],
         lifetime: SignedDuration,
         now: Timestamp,
-    ) -> Result<Pair, Error> {
+    ) -> Result<CertAndKey, Error> {
         const COMMON_NAME: u64 = 3;
         const ORGANIZATION: u64 = 10;
         let attribute = |(kind, text): (u64, &str)| {
@@ -242,10 +242,10 @@ impl Authority {
             yasna::construct_der(|writer| writer.write_set_of(|set| set.next().write_der(&pair)))
         };
         let names = groups.iter().map(|group| (ORGANIZATION, group.as_str())).chain([(COMMON_NAME, name)]);
-        let (pem, key_pem) = make(&Leaf::client(name, None), self.key_algorithm)?;
+        let (pem, key_pem) = generate_csr(&Leaf::client(name, None), self.key_algorithm)?;
         let request = Request { raw_subject: sequence(&Vec::from_iter(names.map(attribute))), ..read(&pem)? };
         let usages = ["digital signature", "client auth"].map(str::to_owned);
-        Ok(Pair { cert_pem: self.sign_request(request, &usages, lifetime, now)?, key_pem })
+        Ok(CertAndKey { cert_pem: self.sign_request(request, &usages, lifetime, now)?, key_pem })
     }
 
     fn sign_request(
@@ -267,7 +267,7 @@ impl Authority {
         params.key_usages = KEY_USAGES.into_iter().filter(|(name, _)| wanted(name)).map(|(_, usage)| usage).collect();
         params.key_usages.dedup();
         params.extended_key_usages =
-            EXTENDED.into_iter().filter(|(name, _)| wanted(name)).map(|(_, usage)| usage).collect();
+            EXTENDED_KEY_USAGES.into_iter().filter(|(name, _)| wanted(name)).map(|(_, usage)| usage).collect();
         self.set_validity(&mut params, lifetime, now)?;
         let draft = params.signed_by(&request, &self.issuer)?;
         self.re_sign(draft.der(), Some((request.raw_subject, request.raw_key)))
@@ -279,22 +279,22 @@ impl Authority {
         let unparsed = |why: String| Error::Parse(why);
         let (_, own) = parse_x509_pem(self.cert_pem().as_bytes()).map_err(|error| unparsed(error.to_string()))?;
         let issuer = own.parse_x509().map_err(|error| unparsed(error.to_string()))?.subject().as_raw().to_vec();
-        let mut fields = members(&members(draft)?[0])?;
-        fields[ISSUER] = issuer;
+        let mut fields = sequence_members(&sequence_members(draft)?[0])?;
+        fields[TBS_ISSUER_INDEX] = issuer;
         if self.issuer.key().is_p521() {
-            fields[ALGORITHM] = sequence(&[rustls_pki_types::alg_id::ECDSA_SHA512.to_vec()]);
+            fields[TBS_ALGORITHM_INDEX] = sequence(&[rustls_pki_types::alg_id::ECDSA_SHA512.to_vec()]);
         }
         if let Some(given) = subject_and_key {
-            (fields[SUBJECT], fields[KEY]) = given;
+            (fields[TBS_SUBJECT_INDEX], fields[TBS_KEY_INDEX]) = given;
         }
         let signed = sequence(&fields);
         // A field with a false length would make the requester's following bytes parse as extensions.
-        if members(&signed)? != fields {
+        if sequence_members(&signed)? != fields {
             return Err(invalid_request("a DER field has an incorrect length"));
         }
         let signature = self.issuer.key().sign(&signed)?;
         let signature = yasna::construct_der(|writer| writer.write_bitvec_bytes(&signature, signature.len() * 8));
-        Ok(in_pem(&sequence(&[signed, fields.swap_remove(ALGORITHM), signature])))
+        Ok(certificate_pem(&sequence(&[signed, fields.swap_remove(TBS_ALGORITHM_INDEX), signature])))
     }
 }
 
@@ -361,9 +361,9 @@ oSbWcjbV
         let (key, mut params) =
             (KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).expect("a key"), CertificateParams::default());
         params.distinguished_name.push(DnType::CommonName, "ann");
-        let plain = members(params.serialize_request(&key).expect("a request").der()).expect("DER");
-        let mut info = members(&plain[0]).expect("DER");
-        let names = members(&info[1]).expect("DER").into_iter().chain(more.iter().map(|der| der.to_vec()));
+        let plain = sequence_members(params.serialize_request(&key).expect("a request").der()).expect("DER");
+        let mut info = sequence_members(&plain[0]).expect("DER");
+        let names = sequence_members(&info[1]).expect("DER").into_iter().chain(more.iter().map(|der| der.to_vec()));
         info[1] = sequence(&Vec::from_iter(names));
         let signature = key.sign(&sequence(&info)).expect("signed");
         let signature = yasna::construct_der(|writer| writer.write_bitvec_bytes(&signature, signature.len() * 8));
@@ -398,7 +398,7 @@ oSbWcjbV
         let uid = set(b"\x2b\x06\x01\x04\x01\x83\xc2\x53\x02", 0x0c, b"admin");
         let other = set(b"\x2b\x81\x80\x01", 0x0c, b"x");
         let (town, name) = (set(b"\x55\x04\x07", 0x13, b"Bonn"), set(b"\x55\x04\x03", 0x0c, b"bob"));
-        let request = decode(&with_sets(&[&uid, &town, &other, &name]), SmallRsa::Reject).expect("read");
+        let request = decode(&with_sets(&[&uid, &town, &other, &name]), SmallRsaPolicy::Reject).expect("read");
         assert_eq!((&*request.subject.common_name, request.raw_subject), ("bob", sequence(&[town, name])));
     }
 
@@ -434,7 +434,7 @@ oSbWcjbV
     fn an_authority_that_has_expired_signs_no_request() {
         let then = Timestamp::UNIX_EPOCH;
         let ca = Authority::load(&Authority::create("kubernetes", then).expect("made")).expect("loaded");
-        let (request, _) = make(&Leaf::client("ann", None), Algorithm::default()).expect("a request");
+        let (request, _) = generate_csr(&Leaf::client("ann", None), Algorithm::default()).expect("a request");
         assert!(matches!(
             ca.sign(&request, &[], authority::LEAF_LIFETIME, then + authority::AUTHORITY_LIFETIME),
             Err(Error::Expired(_))

@@ -4,7 +4,7 @@ use std::process::Command;
 
 use jiff::Timestamp;
 use pki::key::Algorithm;
-use pki::{Authority, Leaf, Pair, jws};
+use pki::{Authority, CertAndKey, Leaf, jws};
 use tempfile::TempDir;
 
 fn shell(dir: &TempDir, script: &str) -> String {
@@ -50,7 +50,7 @@ fn every_key_type_signs_certificates_and_requests() {
     for (command, _) in KEYS.into_iter().chain([("genpkey -algorithm ed25519", "")]) {
         let key_pem = shell(&dir, &format!("openssl {command} | tee key"));
         let cert_pem = shell(&dir, "openssl req -x509 -key key -subj /CN=ca | tee ca");
-        let ca = Authority::load(&Pair { cert_pem, key_pem }).expect(command);
+        let ca = Authority::load(&CertAndKey { cert_pem, key_pem }).expect(command);
         let leaf = ca.issue(&Leaf::client("user", None), Timestamp::now()).expect(command).cert_pem;
         assert!(pki::inspect::facts(&leaf).expect("parsed").is_signed_by(ca.cert_pem()), "{command}");
         shell(&dir, &format!("echo '{leaf}' | openssl verify -CAfile ca"));

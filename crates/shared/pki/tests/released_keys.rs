@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use pki::{Authority, Leaf, Pair, inspect, jws};
+use pki::{Authority, CertAndKey, Leaf, inspect, jws};
 
 /// The files by name, for each type of key.
 fn files() -> BTreeMap<String, BTreeMap<String, String>> {
@@ -15,11 +15,12 @@ fn a_ca_verifies_its_certificates_and_issues_new_ones() {
     for name in pki::key::Algorithm::ALL.iter().map(|algorithm| algorithm.name()) {
         let [ca, server] = ["ca", "apiserver"].map(|stem| {
             let [cert_pem, key_pem] = ["crt", "key"].map(|suffix| all[name][&format!("{stem}.{suffix}")].clone());
-            Pair { cert_pem, key_pem }
+            CertAndKey { cert_pem, key_pem }
         });
         let facts = inspect::facts(&server.cert_pem).expect(name);
         assert!(server.is_matched() && facts.is_signed_by(&ca.cert_pem), "{name}");
-        let issued = Authority::load(&ca).expect(name).issue(&Leaf::client("user", None), facts.renewal()).expect(name);
+        let issued =
+            Authority::load(&ca).expect(name).issue(&Leaf::client("user", None), facts.renewal_time()).expect(name);
         assert!(inspect::facts(&issued.cert_pem).expect(name).is_signed_by(&ca.cert_pem), "{name}");
     }
 }

@@ -46,13 +46,13 @@ use kube_cel::cel::{Context, ExecutionError, Value};
 use serde_json::Value as Json;
 
 pub use authorizer::{Authorize, Check, Decision};
-use authorizer::{CheckBuilder, Stage};
+use authorizer::{BuilderStage, CheckBuilder};
 use budget::Budget;
 pub use budget::{COST_BUDGET, MATCH_CONDITIONS_COST_BUDGET};
-use lazy::{Lazy, Visible};
-pub use models::{CheckError, Models, ResultType};
+use lazy::{LazyVariables, Visible};
+pub use models::{CheckError, ResultType, TypeEnvironment};
 pub(crate) use overloads::is_declared;
-use shapes::Shapes;
+use shapes::SchemaHints;
 pub(crate) use types::is_typed;
 
 /// The length limit of a `messageExpression` result.
@@ -125,19 +125,19 @@ impl Expression {
         &self.text
     }
 
-    pub(crate) fn names(&self, name: &str) -> bool {
+    pub(crate) fn refers_to(&self, name: &str) -> bool {
         self.tree.references().variables().contains(&name)
     }
 
-    pub fn holds(&self, with: &Variables) -> Result<bool, EvaluationError> {
+    pub fn evaluate_bool(&self, with: &Variables) -> Result<bool, EvaluationError> {
         match self.evaluate(with)? {
             Value::Bool(answer) => Ok(answer),
-            other => Err(self.failed(&format!("must evaluate to bool, not to {}", other.type_of()))),
+            other => Err(self.evaluation_error(&format!("must evaluate to bool, not to {}", other.type_of()))),
         }
     }
 
     /// Evaluates a message expression. Returns `None` if the result is empty, too long or has several lines.
-    pub fn message(&self, with: &Variables) -> Option<String> {
+    pub fn evaluate_message(&self, with: &Variables) -> Option<String> {
         let Ok(Value::String(text)) = self.evaluate(with) else { return None };
         let text = text.trim();
         let fits = !text.is_empty() && text.len() <= MAX_MESSAGE && !text.contains('\n');
@@ -145,27 +145,27 @@ impl Expression {
     }
 
     /// Evaluates an expression that builds an object or a patch.
-    pub fn json(&self, with: &Variables) -> Result<Json, EvaluationError> {
-        values::to_json(&self.evaluate(with)?).map_err(|cause| self.failed(&cause))
+    pub fn evaluate_json(&self, with: &Variables) -> Result<Json, EvaluationError> {
+        values::to_json(&self.evaluate(with)?).map_err(|cause| self.evaluation_error(&cause))
     }
 
     fn evaluate(&self, with: &Variables) -> Result<Value, EvaluationError> {
-        self.evaluate_seeing(Visible(usize::MAX), with)
+        self.evaluate_with_visible(Visible(usize::MAX), with)
     }
 
-    fn evaluate_seeing(&self, visible: Visible, with: &Variables) -> Result<Value, EvaluationError> {
-        let mut budget = Budget::after(with.spent.get(), with.cost.get());
+    fn evaluate_with_visible(&self, visible: Visible, with: &Variables) -> Result<Value, EvaluationError> {
+        let mut budget = Budget::remaining_after(with.spent.get(), with.cost.get());
         let run = || evaluate::evaluate(self, visible, with, &mut budget);
         // The library panics on some arguments, which must not close the client's connection.
         let outcome = std::panic::catch_unwind(std::panic::AssertUnwindSafe(run));
         with.spent.set(with.spent.get() + budget.spent());
         with.cost.set(with.cost.get() + budget.cost());
         outcome
-            .map_err(|_| self.failed("internal error during evaluation"))?
-            .map_err(|error| self.failed(&error_message(&error)))
+            .map_err(|_| self.evaluation_error("internal error during evaluation"))?
+            .map_err(|error| self.evaluation_error(&error_message(&error)))
     }
 
-    fn failed(&self, cause: &str) -> EvaluationError {
+    fn evaluation_error(&self, cause: &str) -> EvaluationError {
         EvaluationError { expression: self.text.to_string(), cause: cause.to_owned() }
     }
 }
@@ -201,8 +201,8 @@ fn functions() -> &'static Context<'static> {
 #[derive(Default)]
 pub struct Variables {
     names: BTreeMap<String, Value>,
-    pub(crate) shapes: Shapes,
-    lazy: Lazy,
+    pub(crate) shapes: SchemaHints,
+    lazy: LazyVariables,
     /// The maps in which a missing key evaluates to an empty map instead of an error.
     lenient: Vec<Map>,
     spent: Cell<usize>,
@@ -212,8 +212,8 @@ pub struct Variables {
 
 impl Variables {
     /// Returns bindings whose evaluations run out of budget after a little work.
-    pub(crate) fn quick() -> Self {
-        Self { spent: Cell::new(budget::QUICK_ALREADY_SPENT), ..Self::default() }
+    pub(crate) fn with_small_budget() -> Self {
+        Self { spent: Cell::new(budget::SMALL_BUDGET_INITIAL_WORK), ..Self::default() }
     }
 
     /// Gives the following evaluations a new shared cost budget, of at most [`COST_BUDGET`].
@@ -229,7 +229,7 @@ impl Variables {
     /// Binds a value whose keys, at any depth, can be written with escapes such as `__dot__` and `__dash__`.
     pub fn bind_object(&mut self, name: &str, value: &Json) {
         let value = values::from_json(value);
-        self.shapes.mark_all(&value);
+        self.shapes.mark_objects_recursively(&value);
         self.bind_value(name, value);
     }
 
@@ -238,10 +238,10 @@ impl Variables {
     }
 
     /// Binds `authorizer`. `written` describes the request itself, without a verb, for `authorizer.requestResource`.
-    pub fn authorize(&mut self, decide: Authorize, written: Check) {
+    pub fn bind_authorizer(&mut self, decide: Authorize, written: Check) {
         let builder = |stage, check| Value::Opaque(Arc::new(CheckBuilder { decide: decide.clone(), stage, check }));
-        self.bind_value(AUTHORIZER, builder(Stage::Principal, Check::default()));
-        self.bind_value(REQUEST_RESOURCE, builder(Stage::Resource, written));
+        self.bind_value(AUTHORIZER, builder(BuilderStage::Principal, Check::default()));
+        self.bind_value(REQUEST_RESOURCE, builder(BuilderStage::Resource, written));
     }
 
     /// Defines `variables.<name>` for later expressions.

@@ -30,7 +30,7 @@ use serde_json::Value;
 use crate::decode::{self, DecodeError, FieldValidation};
 use crate::json_schema;
 use crate::node::{Gvk, Node};
-use compiled::{Shared, Subschema};
+use compiled::{SharedSchemaParts, Subschema};
 pub use defaults::TooManyDefaults;
 use rules::Effort;
 
@@ -42,7 +42,7 @@ pub struct Custom {
     envelope: Node,
     compiled: OnceLock<Compiled>,
     /// The source of a schema that is [compiled on first use](Self::new_lazy).
-    deferred: Option<Deferred>,
+    deferred: Option<UncompiledSchema>,
     has_ratcheted: AtomicBool,
 }
 
@@ -59,7 +59,7 @@ struct Compiled {
 }
 
 impl Compiled {
-    fn new(schema: &JSONSchemaProps, mut shared: Shared) -> Result<Self, BadSchema> {
+    fn new(schema: &JSONSchemaProps, mut shared: SharedSchemaParts) -> Result<Self, BadSchema> {
         let root = Subschema::root(schema, &mut shared)?;
         Ok(Self {
             node: json_schema::node(schema),
@@ -72,13 +72,13 @@ impl Compiled {
     }
 }
 
-struct Deferred {
+struct UncompiledSchema {
     load: Box<dyn Fn() -> JSONSchemaProps + Send + Sync + UnwindSafe + RefUnwindSafe>,
     /// Holds the compiled patterns, so that the first use takes a time proportional to the schema's size.
-    shared: Shared,
+    shared: SharedSchemaParts,
 }
 
-impl fmt::Debug for Deferred {
+impl fmt::Debug for UncompiledSchema {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Deferred").finish_non_exhaustive()
     }
@@ -96,30 +96,30 @@ impl Custom {
     /// Compiles a schema. Without one, all fields except the metadata are pruned.
     pub fn new(gvk: Gvk, schema: Option<&JSONSchemaProps>) -> Result<Self, BadSchema> {
         let nothing = JSONSchemaProps { type_: Some("object".to_owned()), ..JSONSchemaProps::default() };
-        let compiled = Compiled::new(schema.unwrap_or(&nothing), Shared::default())?;
+        let compiled = Compiled::new(schema.unwrap_or(&nothing), SharedSchemaParts::default())?;
         rules::parse_all(&compiled.root);
-        Ok(Self::assemble(gvk, compiled.into(), None))
+        Ok(Self::from_parts(gvk, compiled.into(), None))
     }
 
     /// Like [`Self::new`], but only checks the schema. It is compiled on first use, and each CEL rule when an object
     /// first needs it. `load` must return the same schema.
-    pub fn deferred(
+    pub fn new_lazy(
         gvk: Gvk,
         schema: &JSONSchemaProps,
         load: impl Fn() -> JSONSchemaProps + Send + Sync + UnwindSafe + RefUnwindSafe + 'static,
     ) -> Result<Self, BadSchema> {
-        let mut shared = Shared::default();
+        let mut shared = SharedSchemaParts::default();
         Subschema::root(schema, &mut shared)?;
-        Ok(Self::assemble(gvk, OnceLock::new(), Some(Deferred { load: Box::new(load), shared })))
+        Ok(Self::from_parts(gvk, OnceLock::new(), Some(UncompiledSchema { load: Box::new(load), shared })))
     }
 
-    fn assemble(gvk: Gvk, compiled: OnceLock<Compiled>, deferred: Option<Deferred>) -> Self {
+    fn from_parts(gvk: Gvk, compiled: OnceLock<Compiled>, deferred: Option<UncompiledSchema>) -> Self {
         Self { gvk, envelope: json_schema::envelope(), compiled, deferred, has_ratcheted: AtomicBool::new(false) }
     }
 
     fn compiled(&self) -> &Compiled {
         self.compiled.get_or_init(|| {
-            let Deferred { load, shared } = self.deferred.as_ref().expect("other schemas are compiled at once");
+            let UncompiledSchema { load, shared } = self.deferred.as_ref().expect("other schemas are compiled at once");
             Compiled::new(&load(), shared.clone()).expect("the same schema was checked before")
         })
     }
@@ -139,7 +139,7 @@ impl Custom {
         // Duplicate fields are found in the whole body. Unknown ones are found here only in the metadata.
         let unknown = found.into_iter().filter(|warning| warning.starts_with("unknown"));
         let strict = decode::duplicate_fields(bytes).into_iter().chain(unknown).collect();
-        self.pruned(object, strict, validation).map(|read| self.without_nulls(read))
+        self.prune_and_report(object, strict, validation).map(|read| self.without_nulls(read))
     }
 
     /// Like [`Self::decode_json`], for an object that is already parsed.
@@ -149,14 +149,14 @@ impl Custom {
         validation: FieldValidation,
     ) -> Result<(Value, Vec<String>), DecodeError> {
         let (object, unknown) = decode::decode_value(value, &self.gvk, &self.envelope, FieldValidation::Warn)?;
-        self.pruned(object, unknown, validation).map(|read| self.without_nulls(read))
+        self.prune_and_report(object, unknown, validation).map(|read| self.without_nulls(read))
     }
 
     /// Decodes the result of a server-side apply. Nulls that the schema does not allow are kept, for validation to
     /// reject.
     pub fn decode_applied(&self, value: &Value) -> Result<Value, DecodeError> {
         let (object, _) = decode::decode_value(value, &self.gvk, &self.envelope, FieldValidation::Ignore)?;
-        let (mut object, _) = self.pruned(object, Vec::new(), FieldValidation::Ignore)?;
+        let (mut object, _) = self.prune_and_report(object, Vec::new(), FieldValidation::Ignore)?;
         defaults::drop_untyped_nulls(&mut object, self.root());
         Ok(object)
     }
@@ -166,13 +166,13 @@ impl Custom {
         (object, warnings)
     }
 
-    fn pruned(
+    fn prune_and_report(
         &self,
         mut object: Value,
         mut strict: Vec<String>,
         validation: FieldValidation,
     ) -> Result<(Value, Vec<String>), DecodeError> {
-        api::meta::whole_numbers(&mut object);
+        api::meta::normalize_whole_floats(&mut object);
         let undecodable = |cause: String| DecodeError::Unfit {
             found: self.gvk.kind.to_string(),
             version: self.gvk.version.to_string(),
@@ -195,12 +195,12 @@ impl Custom {
 
     /// Applies defaults, including in place of nulls in fields that are not nullable.
     pub fn default(&self, object: &mut Value) -> Result<(), TooManyDefaults> {
-        defaults::fill(object, self.root())
+        defaults::apply_defaults(object, self.root())
     }
 
     /// Prunes and defaults a stored object, which may have been written under another schema. If the defaults would
     /// make it too large, they are skipped, so that it can still be read and deleted.
-    pub fn refreshed(&self, stored: &Value) -> Value {
+    pub fn prune_and_default(&self, stored: &Value) -> Value {
         let pruned = || {
             let mut object = stored.clone();
             metadata::repair(&mut object);
@@ -212,7 +212,7 @@ impl Custom {
     }
 
     /// Returns true only if [`Self::prune_and_default`] would change nothing. It does not copy the object.
-    pub fn is_current(&self, stored: &Value) -> bool {
+    pub fn is_pruned_and_defaulted(&self, stored: &Value) -> bool {
         stored["metadata"].as_object().is_none_or(metadata::is_well_formed) && current::is_current(stored, self.root())
     }
 
@@ -225,7 +225,7 @@ impl Custom {
 
     /// Validates an object. `old` is its previous version in an update.
     pub fn validate(&self, object: &Value, old: Option<&Value>) -> ErrorList {
-        self.with_lists_and_rules(self.check_values(object, old), object, old, Effort::Full)
+        self.add_list_and_rule_errors(self.check_values(object, old), object, old, Effort::Full)
     }
 
     fn check_values(&self, object: &Value, old: Option<&Value>) -> ErrorList {
@@ -233,9 +233,9 @@ impl Custom {
         if old.is_none() {
             return errors;
         }
-        let mut more = unratcheted::type_meta(object, self.root());
+        let mut more = unratcheted::check_type_meta(object, self.root());
         if self.compiled().has_embedded {
-            unratcheted::embedded_resources(object, self.root(), "", &mut more);
+            unratcheted::check_embedded_resources(object, self.root(), "", &mut more);
         }
         let more = more.iter().filter(|error| !errors.iter().any(|known| known == *error)).cloned().collect();
         errors.extend(more);
@@ -248,8 +248,8 @@ impl Custom {
     }
 
     /// Like [`Self::is_valid_within_budget`], for a write to `/status`.
-    pub fn is_status_quickly_valid(&self, object: &Value, old: &Value) -> bool {
-        self.is_quick(object, Some(old)) && self.check_status(object, old, Effort::Quick).is_empty()
+    pub fn is_status_valid_within_budget(&self, object: &Value, old: &Value) -> bool {
+        self.is_cheap_to_validate(object, Some(old)) && self.check_status(object, old, Effort::Quick).is_empty()
     }
 
     /// Returns whether a CEL rule can make a write to `/status` fail because of the spec.
@@ -261,21 +261,21 @@ impl Custom {
         let status = object.get("status").zip(self.root().member("status"));
         let errors = status
             .map(|(status, subschema)| checks::check_below(status, old.get("status"), subschema, &Path::new("status")));
-        self.with_lists_and_rules(errors.unwrap_or_default(), object, Some(old), effort)
+        self.add_list_and_rule_errors(errors.unwrap_or_default(), object, Some(old), effort)
     }
 
     /// Validates within a small budget. If this returns false, the object is invalid or needs more time.
-    pub fn is_quickly_valid(&self, object: &Value, old: Option<&Value>) -> bool {
-        self.is_quick(object, old)
-            && self.with_lists_and_rules(self.check_values(object, old), object, old, Effort::Quick).is_empty()
+    pub fn is_valid_within_budget(&self, object: &Value, old: Option<&Value>) -> bool {
+        self.is_cheap_to_validate(object, old)
+            && self.add_list_and_rule_errors(self.check_values(object, old), object, old, Effort::Quick).is_empty()
     }
 
-    fn is_quick(&self, object: &Value, old: Option<&Value>) -> bool {
+    fn is_cheap_to_validate(&self, object: &Value, old: Option<&Value>) -> bool {
         self.compiled().is_simple && quick::is_small(object) && old.is_none_or(quick::is_small)
     }
 
     /// Returns the rule violations that ratcheting allows, because the update does not change their values.
-    pub fn ratcheted(&self, object: &Value, old: &Value) -> ErrorList {
+    pub fn ratcheted_errors(&self, object: &Value, old: &Value) -> ErrorList {
         self.check_rules(Effort::Full, object, Some(old)).ratcheted
     }
 
@@ -285,7 +285,7 @@ impl Custom {
         self.has_ratcheted.load(Ordering::Relaxed)
     }
 
-    fn with_lists_and_rules(
+    fn add_list_and_rule_errors(
         &self,
         mut errors: ErrorList,
         object: &Value,
@@ -316,12 +316,12 @@ impl Custom {
         if root.rules.is_empty() && !["apiVersion", "kind", "metadata"].into_iter().any(has_rules) {
             return rules::check(effort, object, old, root);
         }
-        let old = old.map(|old| self.seen_by_rules(old));
-        rules::check(effort, &self.seen_by_rules(object), old.as_ref(), root)
+        let old = old.map(|old| self.with_names_only_metadata(old));
+        rules::check(effort, &self.with_names_only_metadata(object), old.as_ref(), root)
     }
 
     /// Returns a copy whose metadata has only the names, as CEL rules see it.
-    fn seen_by_rules(&self, object: &Value) -> Value {
+    fn with_names_only_metadata(&self, object: &Value) -> Value {
         let others = object.as_object().into_iter().flatten().filter(|(name, _)| *name != "metadata");
         let (mut seen, meta) =
             (Value::from_iter(others.map(|(name, value)| (name, value.clone()))), &object["metadata"]);

@@ -18,7 +18,7 @@ use crate::node::{Gvk, Node};
 pub use duplicates::duplicate_fields;
 pub(crate) use go::kind_of;
 pub use syntax::error as syntax_error;
-use walk::{Seed, State};
+use walk::{State, ValueDecoder};
 
 const DELETE_OPTIONS: &str = "DeleteOptions";
 
@@ -81,7 +81,7 @@ pub fn decode_json(
     validation: FieldValidation,
 ) -> Result<(Value, Vec<String>), DecodeError> {
     let mut state = State::default();
-    let seed = Seed { state: &mut state, node };
+    let seed = ValueDecoder { state: &mut state, node };
     // One UTF-8 check of the whole body is faster than one for each string.
     let (decoded, is_complete) = match std::str::from_utf8(bytes) {
         Ok(text) => {
@@ -97,7 +97,7 @@ pub fn decode_json(
     if !is_clean || !matches!(&decoded, Ok(Some(object)) if is_expected(object)) {
         check_kind(&read_header(bytes, expected)?, expected)?;
     }
-    outcome(decoded, state, expected, validation)
+    into_decode_result(decoded, state, expected, validation)
 }
 
 /// Like [`decode_json`] for a custom resource, which must declare its `apiVersion` and `kind`.
@@ -112,25 +112,25 @@ pub(crate) fn decode_custom(bytes: &[u8], expected: &Gvk, node: &Node) -> Result
         return Err(DecodeError::Version { found: header.api_version, expected: expected.api_version() });
     }
     check_kind(&header, expected)?;
-    finish(&mut serde_json::Deserializer::from_slice(bytes), expected, node, FieldValidation::Warn)
+    decode_with(&mut serde_json::Deserializer::from_slice(bytes), expected, node, FieldValidation::Warn)
 }
 
 /// Checks a body's `apiVersion` and `kind`, which are empty if it omits them.
 pub fn check_claim(api_version: &str, kind: &str, expected: &Gvk) -> Result<(), DecodeError> {
-    check_kind(&go::Header { api_version: api_version.to_owned(), kind: kind.to_owned() }, expected)
+    check_kind(&go::TypeMeta { api_version: api_version.to_owned(), kind: kind.to_owned() }, expected)
 }
 
-fn read_header(bytes: &[u8], expected: &Gvk) -> Result<go::Header, DecodeError> {
-    go::Header::read(bytes).map_err(|cause| DecodeError::Unrecognized {
+fn read_header(bytes: &[u8], expected: &Gvk) -> Result<go::TypeMeta, DecodeError> {
+    go::TypeMeta::read(bytes).map_err(|cause| DecodeError::Unrecognized {
         expected: expected.kind.to_string(),
         cause: format!("couldn't get version/kind; json parse error: {cause}"),
-        summary: go::summary(bytes),
+        summary: go::body_excerpt(bytes),
     })
 }
 
 /// Returns the error for a body that cannot be decoded, with an excerpt of it.
 pub fn unrecognized(bytes: &[u8], expected: &Gvk, cause: String) -> DecodeError {
-    DecodeError::Unrecognized { expected: expected.kind.to_string(), cause, summary: go::summary(bytes) }
+    DecodeError::Unrecognized { expected: expected.kind.to_string(), cause, summary: go::body_excerpt(bytes) }
 }
 
 /// Like [`decode_json`], for a parsed value such as the result of a patch.
@@ -141,23 +141,23 @@ pub fn decode_value(
     validation: FieldValidation,
 ) -> Result<(Value, Vec<String>), DecodeError> {
     let text = |key: &str| value.get(key).and_then(Value::as_str).unwrap_or_default().to_owned();
-    check_kind(&go::Header { api_version: text("apiVersion"), kind: text("kind") }, expected)?;
-    finish(value, expected, node, validation)
+    check_kind(&go::TypeMeta { api_version: text("apiVersion"), kind: text("kind") }, expected)?;
+    decode_with(value, expected, node, validation)
 }
 
-fn finish<'de, D: Deserializer<'de, Error = serde_json::Error>>(
+fn decode_with<'de, D: Deserializer<'de, Error = serde_json::Error>>(
     deserializer: D,
     expected: &Gvk,
     node: &Node,
     validation: FieldValidation,
 ) -> Result<(Value, Vec<String>), DecodeError> {
     let mut state = State::default();
-    let decoded = Seed { state: &mut state, node }.deserialize(deserializer);
-    outcome(decoded, state, expected, validation)
+    let decoded = ValueDecoder { state: &mut state, node }.deserialize(deserializer);
+    into_decode_result(decoded, state, expected, validation)
 }
 
 /// Turns the findings of a walk into an error, or into the object and its warnings.
-fn outcome(
+fn into_decode_result(
     decoded: Result<Option<Value>, serde_json::Error>,
     state: State<'_>,
     expected: &Gvk,
@@ -184,7 +184,7 @@ fn outcome(
 }
 
 /// Checks the declared kind and version. Omitted ones default to the expected values.
-fn check_kind(header: &go::Header, expected: &Gvk) -> Result<(), DecodeError> {
+fn check_kind(header: &go::TypeMeta, expected: &Gvk) -> Result<(), DecodeError> {
     let kind = if header.kind.is_empty() { &*expected.kind } else { &header.kind };
     let found = match header.api_version.as_str() {
         "" => Gvk { kind: kind.into(), ..expected.clone() },

@@ -33,7 +33,7 @@ pub fn group(groups: &Value, name: &str) -> Option<Value> {
 
 /// `/api/v1`, `/apis/<group>/<version>`: APIResourceList.
 pub fn resources(table: &Table, group: &str, version: &str) -> Option<Value> {
-    let mut rows: Vec<_> = table.of(group, version).collect();
+    let mut rows: Vec<_> = table.in_group_version(group, version).collect();
     rows.sort_by(|a, b| a.plural.cmp(&b.plural));
     let is_custom = rows.first()?.custom.is_some();
     let mut listed: Vec<Value> = rows.into_iter().flat_map(|row| resource_entries(row)).collect();

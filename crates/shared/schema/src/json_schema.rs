@@ -7,12 +7,12 @@ use api::k8s_openapi::apiextensions_apiserver::pkg::apis::apiextensions::v1::{
 };
 
 use crate::builtin::Schemas;
-use crate::node::{Field, ListType, Merge, Node, Object, Scalar, Shape};
+use crate::node::{Field, ListType, MergeSettings, Node, Object, Scalar, Shape};
 use crate::schema_cache::SchemaCache;
 
 const OBJECT_META: &str = "io.k8s.apimachinery.pkg.apis.meta.v1.ObjectMeta";
 
-type Known<'a> = SchemaCache<'a, Node>;
+type NodeCache<'a> = SchemaCache<'a, Node>;
 
 fn plain(shape: Shape) -> Node {
     Node { shape, description: None }
@@ -53,26 +53,26 @@ fn object(mut fields: Vec<Field>, open: bool, is_resource: bool) -> Node {
 
 pub(crate) fn node(root: &JSONSchemaProps) -> Node {
     let open = root.x_kubernetes_preserve_unknown_fields == Some(true);
-    object(fields(root, open, &mut Known::default()), open, true)
+    object(fields(root, open, &mut NodeCache::default()), open, true)
 }
 
-fn fields<'a>(schema: &'a JSONSchemaProps, open: bool, known: &mut Known<'a>) -> Vec<Field> {
+fn fields<'a>(schema: &'a JSONSchemaProps, open: bool, known: &mut NodeCache<'a>) -> Vec<Field> {
     let fields = schema.properties.iter().flatten();
     let described = |(name, schema): (&String, &'a JSONSchemaProps)| Field {
-        merge: merge(schema).map(Box::new),
+        merge: merge_settings(schema).map(Box::new),
         default: schema.default.as_ref().map(|value| Box::new(value.0.clone())),
         ..field(name, within(schema, open, known))
     };
     fields.map(described).collect()
 }
 
-pub(crate) fn below(schema: &JSONSchemaProps) -> Node {
-    within(schema, false, &mut Known::default())
+pub(crate) fn subschema_node(schema: &JSONSchemaProps) -> Node {
+    within(schema, false, &mut NodeCache::default())
 }
 
 /// `open` is set if an ancestor preserves unknown fields. An apply may then contain them at any depth, and they are
 /// pruned later.
-fn within<'a>(schema: &'a JSONSchemaProps, open: bool, known: &mut Known<'a>) -> Node {
+fn within<'a>(schema: &'a JSONSchemaProps, open: bool, known: &mut NodeCache<'a>) -> Node {
     let open = open || schema.x_kubernetes_preserve_unknown_fields == Some(true);
     let embedded = schema.x_kubernetes_embedded_resource == Some(true);
     if schema.x_kubernetes_int_or_string == Some(true) {
@@ -98,7 +98,7 @@ fn within<'a>(schema: &'a JSONSchemaProps, open: bool, known: &mut Known<'a>) ->
                 }
             }
             _ if open || embedded => object(fields(schema, open, known), open, embedded),
-            _ => closed(schema, known),
+            _ => closed_object(schema, known),
         },
         Some("string") => plain(Shape::Scalar(Scalar::String)),
         Some("integer") => plain(Shape::Scalar(Scalar::Int64)),
@@ -109,7 +109,7 @@ fn within<'a>(schema: &'a JSONSchemaProps, open: bool, known: &mut Known<'a>) ->
 }
 
 /// Returns an object that has only its declared fields. Equal ones share their memory.
-fn closed<'a>(schema: &'a JSONSchemaProps, known: &mut Known<'a>) -> Node {
+fn closed_object<'a>(schema: &'a JSONSchemaProps, known: &mut NodeCache<'a>) -> Node {
     if let Some(node) = schema.properties.as_ref().and_then(|members| known.get(members)) {
         return node;
     }
@@ -118,7 +118,7 @@ fn closed<'a>(schema: &'a JSONSchemaProps, known: &mut Known<'a>) -> Node {
     node
 }
 
-fn merge(schema: &JSONSchemaProps) -> Option<Merge> {
+fn merge_settings(schema: &JSONSchemaProps) -> Option<MergeSettings> {
     let list = match schema.x_kubernetes_list_type.as_deref() {
         Some("map") => Some(ListType::Map),
         Some("set") => Some(ListType::Set),
@@ -127,13 +127,13 @@ fn merge(schema: &JSONSchemaProps) -> Option<Merge> {
     };
     let map_atomic = schema.x_kubernetes_map_type.as_deref() == Some("atomic");
     let list_keys = schema.x_kubernetes_list_map_keys.iter().flatten().map(|key| Arc::from(key.as_str())).collect();
-    let elements = element(schema).and_then(merge).map(Box::new);
-    (list.is_some() || map_atomic || elements.is_some()).then(|| Merge {
+    let elements = element(schema).and_then(merge_settings).map(Box::new);
+    (list.is_some() || map_atomic || elements.is_some()).then(|| MergeSettings {
         list,
         list_keys,
         map_atomic: map_atomic.then_some(true),
         elements,
-        ..Merge::default()
+        ..MergeSettings::default()
     })
 }
 

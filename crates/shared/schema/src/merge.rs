@@ -11,7 +11,7 @@ use std::collections::HashSet;
 use api::ApiError;
 use serde_json::{Map, Value};
 
-use crate::node::{Merge, Node, Shape};
+use crate::node::{MergeSettings, Node, Shape};
 use list::merge_list;
 
 const PATCH: &str = "$patch";
@@ -79,7 +79,7 @@ pub fn strategic_merge(
         other => Err(MergeError::NotAnObject(crate::decode::kind_of(other))),
     };
     let (mut original, mut patch) = (object(original)?, object(patch)?);
-    let warnings = duplicates::resolve(&mut original, &mut patch, node, is_apply)?;
+    let warnings = duplicates::merge_duplicate_keys(&mut original, &mut patch, node, is_apply)?;
     Ok((Value::Object(merge_map(original, patch, Some(node))?), warnings))
 }
 
@@ -146,7 +146,7 @@ fn merge_list_field(
 }
 
 /// The type of a field or of a map's values, and how it is merged.
-fn child<'a>(node: Option<&'a Node>, key: &str) -> (Option<&'a Node>, Option<&'a Merge>) {
+fn child<'a>(node: Option<&'a Node>, key: &str) -> (Option<&'a Node>, Option<&'a MergeSettings>) {
     let Some(node) = node else { return (None, None) };
     match &node.resolve().shape {
         Shape::Object(object) => match object.field(key) {
@@ -184,11 +184,11 @@ fn new_field(mut value: Value) -> Option<Value> {
     {
         map.remove(PATCH);
     }
-    plain(value)
+    strip_directives(value)
 }
 
 /// Removes nulls and directives from a new value. Returns `None` if nothing remains.
-fn plain(value: Value) -> Option<Value> {
+fn strip_directives(value: Value) -> Option<Value> {
     match value {
         Value::Null => None,
         Value::Object(map) => {
@@ -201,7 +201,10 @@ fn plain(value: Value) -> Option<Value> {
             Some(Value::Object(kept.filter_map(|(key, value)| Some((key, new_field(value)?))).collect()))
         }
         Value::Array(items) => Some(Value::Array(
-            items.into_iter().filter_map(|item| if item.is_null() { Some(item) } else { plain(item) }).collect(),
+            items
+                .into_iter()
+                .filter_map(|item| if item.is_null() { Some(item) } else { strip_directives(item) })
+                .collect(),
         )),
         scalar => Some(scalar),
     }

@@ -88,11 +88,11 @@ pub struct Field {
     pub default: Option<Box<Value>>,
     pub node: Node,
     /// How the field is merged. Most fields have no such settings.
-    pub merge: Option<Box<Merge>>,
+    pub merge: Option<Box<MergeSettings>>,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Merge {
+pub struct MergeSettings {
     pub list: Option<ListType>,
     /// The keys of a list of type `map`. Strategic merge uses `merge_key` instead.
     pub list_keys: Vec<Arc<str>>,
@@ -101,7 +101,7 @@ pub struct Merge {
     pub strategy: Strategy,
     pub merge_key: Option<Arc<str>>,
     /// The merge settings of a list's items or a map's values.
-    pub elements: Option<Box<Merge>>,
+    pub elements: Option<Box<MergeSettings>>,
 }
 
 /// `x-kubernetes-list-type`. A list without one is atomic.
@@ -199,7 +199,7 @@ impl Node {
 
 impl Field {
     /// Whether Go's JSON would leave the value out.
-    pub fn omits(&self, value: &Value) -> bool {
+    pub fn is_omitted_by_go(&self, value: &Value) -> bool {
         if self.required || self.zero {
             return false;
         }

@@ -20,7 +20,7 @@ use sha2::{Digest, Sha512};
 
 use crate::builtin::Schemas;
 pub use aggregated::AggregatedSpec;
-pub use fragments::{V2Encoding, V2Fragment, V2Pieces};
+pub use fragments::{ChunkedV2Document, V2Encoding, V2Fragment};
 pub use v3_fragments::v3_fragment;
 
 /// The Kubernetes release that documents name in `info.version`, such as `v1.37.0`.
@@ -65,7 +65,7 @@ pub fn v3_index<'a>(documents: impl IntoIterator<Item = (String, &'a str)>) -> V
 impl Release<'_> {
     /// Renders `/openapi/v3/<document_path>`. It depends only on the group version's rows and the built-in schemas.
     pub fn v3(self, schemas: &Schemas, table: &Table, group: &str, version: &str) -> Vec<u8> {
-        let rows: Vec<_> = table.of(group, version).collect();
+        let rows: Vec<_> = table.in_group_version(group, version).collect();
         self.v3_document(
             paths::render(Dialect::V3, schemas, &rows),
             definitions::render(Dialect::V3, schemas, &rows, table),
@@ -75,7 +75,7 @@ impl Release<'_> {
     /// `/openapi/v3/version`, which describes `/version`.
     pub fn v3_version(self, schemas: &Schemas, table: &Table) -> Vec<u8> {
         let paths = json!({"/version/": discovery::version_path(Dialect::V3)});
-        self.v3_document(paths, definitions::render_one(Dialect::V3, schemas, discovery::BUILD, table))
+        self.v3_document(paths, definitions::render_one(Dialect::V3, schemas, discovery::VERSION_INFO, table))
     }
 
     fn v3_document(self, paths: Value, definitions: Value) -> Vec<u8> {
@@ -103,7 +103,7 @@ impl Release<'_> {
 
 fn v2_document(release: Release<'_>, schemas: &Schemas, table: &Table, others: &[Arc<AggregatedSpec>]) -> Value {
     let rows: Vec<_> = table.rows().iter().collect();
-    let mut document = v2_frame(release);
+    let mut document = empty_v2_document(release);
     document["paths"] = paths::render(Dialect::V2, schemas, &rows);
     document["definitions"] = definitions::render(Dialect::V2, schemas, &rows, table);
     others.iter().for_each(|part| part.add_to(&mut document));
@@ -111,7 +111,7 @@ fn v2_document(release: Release<'_>, schemas: &Schemas, table: &Table, others: &
 }
 
 /// Returns the v2 document without any paths and definitions.
-fn v2_frame(release: Release<'_>) -> Value {
+fn empty_v2_document(release: Release<'_>) -> Value {
     json!({
         "swagger": "2.0",
         "info": {"title": "Kubernetes", "version": release.0},

@@ -14,22 +14,22 @@ use regex::{Error, Regex, RegexBuilder};
 use alphabet::Alphabet;
 
 /// The size classes in bytes. The `regex` crate reveals the size of a compiled pattern only by whether it fits a limit.
-const SIZES_BYTES: [usize; 3] = [128 << 10, 1 << 20, 8 << 20];
+const SIZE_CLASSES: [usize; 3] = [128 << 10, 1 << 20, 8 << 20];
 /// The size limit of the pattern cache. When it is exceeded, the cache is cleared.
 const MAX_CACHE_BYTES: usize = 256 << 20;
 /// A pattern is parsed before its size is checked, and each `\pL` then takes kilobytes.
 const MAX_UNICODE_CLASSES: usize = 1000;
-const MAX_COUNT: u64 = 1000;
-const MAX_WRITTEN_BYTES: usize = 100 << 10;
+const MAX_REPEAT_COUNT: u64 = 1000;
+const MAX_PATTERN_BYTES: usize = 100 << 10;
 
 /// Compiled patterns, each with whether a CEL rule has used it.
-static KNOWN: Mutex<BTreeMap<Arc<str>, (Pattern, bool)>> = Mutex::new(BTreeMap::new());
+static PATTERN_CACHE: Mutex<BTreeMap<Arc<str>, (Pattern, bool)>> = Mutex::new(BTreeMap::new());
 
 /// Frees the compiled patterns that no schema holds, such as those of deleted CRDs.
 ///
 /// Those of CEL rules stay, because compiling them again would count towards a request's cost limit.
 pub fn forget_unused() {
-    let mut known = KNOWN.lock().unwrap_or_else(PoisonError::into_inner);
+    let mut known = PATTERN_CACHE.lock().unwrap_or_else(PoisonError::into_inner);
     known.retain(|_, (pattern, is_for_rule)| *is_for_rule || Arc::strong_count(&pattern.regex) > 1);
 }
 
@@ -50,7 +50,7 @@ impl Pattern {
 
     /// Whether the compiled pattern is in the smallest size class.
     pub(crate) fn is_small(&self) -> bool {
-        self.size_bytes < SIZES_BYTES[1]
+        self.size_bytes < SIZE_CLASSES[1]
     }
 
     /// Checks the syntax without compiling the pattern.
@@ -63,13 +63,13 @@ impl Pattern {
     /// Rejects syntax that the `regex` crate accepts and Go does not: `a++`, `a{1024}`, `(?x)`. Stored patterns may
     /// still use it.
     pub(crate) fn check_dialect(written: &str) -> Result<(), Error> {
-        const PASSED: &str = r"(?s)\\Q.*?(?:\\E|$)|\\x\{|\\.|\[\^?\]?(?:\[:\^?[a-z]+:\]|\\.|[^\]])*\]";
+        const ESCAPE_OR_CLASS: &str = r"(?s)\\Q.*?(?:\\E|$)|\\x\{|\\.|\[\^?\]?(?:\[:\^?[a-z]+:\]|\\.|[^\]])*\]";
         const REPEAT: &str = r"([*+?]|\{(?:0|[1-9][0-9]*)(?:,(?:0|[1-9][0-9]*)?)?\})\??";
         static PIECES: LazyLock<Regex> = LazyLock::new(|| {
-            let piece = format!(r"{PASSED}|\(\?[imsU-]*([xuR])?|{REPEAT}(?:{REPEAT})?");
+            let piece = format!(r"{ESCAPE_OR_CLASS}|\(\?[imsU-]*([xuR])?|{REPEAT}(?:{REPEAT})?");
             Regex::new(&piece).expect("a pattern written here compiles")
         });
-        let is_large = |count: &str| count.parse::<u64>().is_ok_and(|count| count > MAX_COUNT);
+        let is_large = |count: &str| count.parse::<u64>().is_ok_and(|count| count > MAX_REPEAT_COUNT);
         let mut passed = 0;
         for piece in PIECES.captures_iter(written) {
             let range = piece.get(0).map_or(0..0, |whole| whole.range());
@@ -82,7 +82,7 @@ impl Pattern {
                 [_, Some(repeat), _] if repeat.as_str().split(['{', ',', '}']).any(is_large) => "invalid repeat count",
                 _ => continue,
             };
-            return Err(refused(&format!("{why}: `{}`", &piece[0])));
+            return Err(syntax_error(&format!("{why}: `{}`", &piece[0])));
         }
         Ok(())
     }
@@ -93,7 +93,7 @@ impl Pattern {
     }
 
     fn cached(written: &str, is_for_rule: bool) -> (Result<Self, Error>, usize) {
-        let known = || KNOWN.lock().unwrap_or_else(PoisonError::into_inner);
+        let known = || PATTERN_CACHE.lock().unwrap_or_else(PoisonError::into_inner);
         if let Some((pattern, was_for_rule)) = known().get_mut(written) {
             *was_for_rule |= is_for_rule;
             return (Ok(pattern.clone()), 0);
@@ -101,7 +101,7 @@ impl Pattern {
         let pattern = match Self::compile(written) {
             Ok(pattern) => pattern,
             Err(error @ Error::CompiledTooBig(limit)) => return (Err(error), limit),
-            Err(error) => return (Err(error), SIZES_BYTES[0]),
+            Err(error) => return (Err(error), SIZE_CLASSES[0]),
         };
         let (mut known, size_bytes) = (known(), pattern.size_bytes);
         if known.values().map(|(known, _)| known.size_bytes).sum::<usize>() + size_bytes > MAX_CACHE_BYTES {
@@ -118,14 +118,14 @@ impl Pattern {
         };
         let is_settled = |built: &Result<Self, Error>| !matches!(built, Err(Error::CompiledTooBig(_)));
         let pattern = translated(written)?;
-        let plain = build(&pattern, &None, SIZES_BYTES[0]);
+        let plain = build(&pattern, &None, SIZE_CLASSES[0]);
         if is_settled(&plain) {
             return plain;
         }
         let (alphabet, pattern) =
             Alphabet::of(&pattern).map_or((None, pattern), |(of, narrow)| (Some(of.into()), narrow));
-        let mut tries = SIZES_BYTES.into_iter().map(|limit| build(&pattern, &alphabet, limit));
-        tries.find(is_settled).unwrap_or(Err(Error::CompiledTooBig(SIZES_BYTES[SIZES_BYTES.len() - 1])))
+        let mut tries = SIZE_CLASSES.into_iter().map(|limit| build(&pattern, &alphabet, limit));
+        tries.find(is_settled).unwrap_or(Err(Error::CompiledTooBig(SIZE_CLASSES[SIZE_CLASSES.len() - 1])))
     }
 
     /// Returns an upper bound of the pattern's memory use.
@@ -134,7 +134,7 @@ impl Pattern {
     }
 
     pub fn is_match(&self, text: &str) -> bool {
-        self.regex.is_match(&self.spell(text))
+        self.regex.is_match(&self.to_reduced_alphabet(text))
     }
 
     /// Calls `read` with an iterator over the matches.
@@ -143,11 +143,14 @@ impl Pattern {
         text: &'t str,
         read: impl FnOnce(&mut dyn Iterator<Item = &'t str>) -> R,
     ) -> R {
-        read(&mut self.regex.find_iter(&self.spell(text)).map(|found| &text[found.range()]))
+        read(&mut self.regex.find_iter(&self.to_reduced_alphabet(text)).map(|found| &text[found.range()]))
     }
 
-    fn spell<'t>(&self, text: &'t str) -> Cow<'t, str> {
-        self.alphabet.as_ref().filter(|_| !text.is_ascii()).map_or(text.into(), |alphabet| alphabet.spell(text).into())
+    fn to_reduced_alphabet<'t>(&self, text: &'t str) -> Cow<'t, str> {
+        self.alphabet
+            .as_ref()
+            .filter(|_| !text.is_ascii())
+            .map_or(text.into(), |alphabet| alphabet.map_to_representatives(text).into())
     }
 }
 
@@ -159,24 +162,24 @@ impl fmt::Display for Pattern {
 
 fn translated(mut rest: &str) -> Result<String, Error> {
     let unicode_classes = rest.matches(r"\p").count() + rest.matches(r"\P").count();
-    if rest.len() > MAX_WRITTEN_BYTES || unicode_classes > MAX_UNICODE_CLASSES {
-        return Err(refused("expression too large"));
+    if rest.len() > MAX_PATTERN_BYTES || unicode_classes > MAX_UNICODE_CLASSES {
+        return Err(syntax_error("expression too large"));
     }
     let mut out = String::with_capacity(rest.len());
-    while let Some(sign) = take(&mut rest) {
+    while let Some(sign) = take_char(&mut rest) {
         match sign {
             '\\' if rest.starts_with('Q') => {
                 let (quoted, after) = rest[1..].split_once(r"\E").unwrap_or((&rest[1..], ""));
                 out.push_str(&regex::escape(quoted));
                 rest = after;
             }
-            '\\' => out.push_str(&escape(&mut rest)?),
-            '[' => out.push_str(&class(&mut rest)?),
+            '\\' => out.push_str(&translate_escape(&mut rest)?),
+            '[' => out.push_str(&translate_class(&mut rest)?),
             '(' => {
                 out.push(sign);
-                rest = after_name(rest).unwrap_or(rest);
+                rest = skip_group_name(rest).unwrap_or(rest);
             }
-            '{' if !is_count(rest) => out.push_str(r"\{"),
+            '{' if !is_repeat_count(rest) => out.push_str(r"\{"),
             _ => out.push(sign),
         }
     }
@@ -184,13 +187,13 @@ fn translated(mut rest: &str) -> Result<String, Error> {
 }
 
 /// Skips a group's name, after the opening parenthesis. Names are never used, and Go allows duplicates.
-fn after_name(text: &str) -> Option<&str> {
+fn skip_group_name(text: &str) -> Option<&str> {
     let named = text.strip_prefix("?P<").or_else(|| text.strip_prefix("?<"))?;
     let rest = named.trim_start_matches(|sign: char| sign.is_ascii_alphanumeric() || sign == '_');
     rest.strip_prefix('>').filter(|after| rest.len() < named.len() && !after.starts_with('?'))
 }
 
-fn take(rest: &mut &str) -> Option<char> {
+fn take_char(rest: &mut &str) -> Option<char> {
     let sign = rest.chars().next()?;
     *rest = &rest[sign.len_utf8()..];
     Some(sign)
@@ -204,7 +207,7 @@ fn take_through<'t>(rest: &mut &'t str, end: char) -> &'t str {
 }
 
 /// Returns whether the text after a brace is a repetition count: `2}`, `2,}` or `2,3}`. Any other brace is a literal.
-fn is_count(text: &str) -> bool {
+fn is_repeat_count(text: &str) -> bool {
     let digit = |sign: char| sign.is_ascii_digit();
     let rest = text.trim_start_matches(digit);
     rest.len() < text.len() && rest.strip_prefix(',').unwrap_or(rest).trim_start_matches(digit).starts_with('}')
@@ -212,19 +215,19 @@ fn is_count(text: &str) -> bool {
 
 /// Translates a class, after its opening bracket. Punctuation is escaped, because `&&`, `--` and `~~` are set
 /// operations in Rust.
-fn class(rest: &mut &str) -> Result<String, Error> {
+fn translate_class(rest: &mut &str) -> Result<String, Error> {
     let mut out = String::from("[");
     if rest.starts_with('^') {
-        out.extend(take(rest));
+        out.extend(take_char(rest));
     }
     // A bracket that comes first does not end the class.
     loop {
-        let first = member(rest)?;
+        let first = translate_class_member(rest)?;
         out.push_str(&first);
         let is_many = ["[", r"\p", r"\P"].iter().any(|begin| first.starts_with(begin));
         if !is_many && rest.starts_with('-') && !rest.starts_with("-]") {
-            out.extend(take(rest));
-            out.push_str(&member(rest)?);
+            out.extend(take_char(rest));
+            out.push_str(&translate_class_member(rest)?);
         }
         if rest.starts_with(']') {
             return Ok(out + take_through(rest, ']'));
@@ -232,24 +235,25 @@ fn class(rest: &mut &str) -> Result<String, Error> {
     }
 }
 
-fn member(rest: &mut &str) -> Result<String, Error> {
+fn translate_class_member(rest: &mut &str) -> Result<String, Error> {
     let name = |sign: char| sign.is_ascii_lowercase() || sign == '^';
     if rest.strip_prefix("[:").is_some_and(|named| named.trim_start_matches(name).starts_with(":]")) {
         return Ok(take_through(rest, ']').to_owned());
     }
-    match take(rest).ok_or_else(|| refused("missing closing ]"))? {
+    match take_char(rest).ok_or_else(|| syntax_error("missing closing ]"))? {
         '\\' if rest.starts_with(['b', 'B']) => Err(bad_escape(&rest[..1])),
-        '\\' => escape(rest),
+        '\\' => translate_escape(rest),
         sign => Ok(regex::escape(&sign.to_string())),
     }
 }
 
 /// Translates an escape, after its backslash.
-fn escape(rest: &mut &str) -> Result<String, Error> {
-    let sign = take(rest).ok_or_else(|| refused("trailing backslash at end of expression: ``"))?;
+fn translate_escape(rest: &mut &str) -> Result<String, Error> {
+    let sign = take_char(rest).ok_or_else(|| syntax_error("trailing backslash at end of expression: ``"))?;
     let octal_digits = rest.bytes().take(2).take_while(|digit| (b'0'..=b'7').contains(digit)).count();
-    let with =
-        |rest: &mut &str, more: usize| ['\\', sign].into_iter().chain((0..more).filter_map(|_| take(rest))).collect();
+    let with = |rest: &mut &str, more: usize| {
+        ['\\', sign].into_iter().chain((0..more).filter_map(|_| take_char(rest))).collect()
+    };
     Ok(match sign {
         'd' => "[0-9]".to_owned(),
         'D' => "[^0-9]".to_owned(),
@@ -271,10 +275,10 @@ fn escape(rest: &mut &str) -> Result<String, Error> {
 }
 
 fn bad_escape(sign: impl fmt::Display) -> Error {
-    refused(&format!(r"invalid escape sequence: `\{sign}`"))
+    syntax_error(&format!(r"invalid escape sequence: `\{sign}`"))
 }
 
-fn refused(why: &str) -> Error {
+fn syntax_error(why: &str) -> Error {
     Error::Syntax(format!("error parsing regexp: {why}"))
 }
 

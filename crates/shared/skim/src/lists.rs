@@ -1,6 +1,6 @@
 //! Replaces the lists in JSON text with `null`, so that a decoder has less to read.
 
-use crate::scanner::{find_special, text_length};
+use crate::scanner::{find_quote_or_backslash, text_length};
 
 /// Well below the decoder's limit of 128, counting the levels inside and outside a list.
 const MAX_DEPTH: usize = 64;
@@ -74,7 +74,7 @@ fn container_end(json: &[u8], mut at: usize, close: u8, depth: usize) -> Option<
 #[inline]
 fn string_end(json: &[u8], mut at: usize) -> Option<usize> {
     loop {
-        at += find_special(json.get(at..)?)?;
+        at += find_quote_or_backslash(json.get(at..)?)?;
         at += match &json[at..] {
             [b'"', ..] => return Some(at + 1),
             [_, b'"' | b'\\' | b'/' | b'b' | b'f' | b'n' | b'r' | b't', ..] => 2,

@@ -28,7 +28,7 @@ pub fn prune(json: &mut Skim<'_>, fields: Fields, out: &mut Vec<u8>) -> Result<(
         _ => return copy(json, out),
     };
     out.push(brackets[0]);
-    json.between(brackets, |json| {
+    json.for_each_in_brackets(brackets, |json| {
         let mut inner = fields;
         if brackets[0] == b'{' {
             let start = json.rest;

@@ -48,7 +48,7 @@ impl<'a, E: From<Error>> Skim<'a, E> {
             b'"' => Token::Text(self.text()?),
             b'[' => Token::List,
             b'{' => Token::Object,
-            _ => match self.word()? {
+            _ => match self.bare_literal()? {
                 b"null" => Token::Null,
                 b"true" => Token::Bool(true),
                 b"false" => Token::Bool(false),
@@ -59,12 +59,12 @@ impl<'a, E: From<Error>> Skim<'a, E> {
 
     /// Calls `item` before each item of a list. It must consume the item.
     pub fn items(&mut self, item: impl FnMut(&mut Self) -> Result<(), E>) -> Result<(), E> {
-        self.between(*b"[]", item)
+        self.for_each_in_brackets(*b"[]", item)
     }
 
     /// Calls `member` with the name of each member of an object. It must consume the value.
     pub fn members(&mut self, mut member: impl FnMut(&mut Self, &[u8]) -> Result<(), E>) -> Result<(), E> {
-        self.between(*b"{}", |json| {
+        self.for_each_in_brackets(*b"{}", |json| {
             let name = json.text()?;
             json.expect(b':')?;
             member(json, &name)
@@ -76,13 +76,13 @@ impl<'a, E: From<Error>> Skim<'a, E> {
         let length = match self.peek()? {
             b'"' => text_length(self.rest)?.0,
             b'[' | b'{' => nested_length(self.rest)?,
-            _ => return self.word(),
+            _ => return self.bare_literal(),
         };
         Ok(self.take(length))
     }
 
     #[inline]
-    pub(crate) fn between(
+    pub(crate) fn for_each_in_brackets(
         &mut self,
         [open, close]: [u8; 2],
         mut each: impl FnMut(&mut Self) -> Result<(), E>,
@@ -114,7 +114,7 @@ impl<'a, E: From<Error>> Skim<'a, E> {
     }
 
     /// Consumes a number, `null`, `true` or `false`.
-    fn word(&mut self) -> Result<&'a [u8], E> {
+    fn bare_literal(&mut self) -> Result<&'a [u8], E> {
         match self.rest.iter().take_while(|byte| byte.is_ascii_alphanumeric() || b"+-.".contains(byte)).count() {
             0 => Err(Error::Json.into()),
             length => Ok(self.take(length)),
@@ -159,7 +159,7 @@ fn unescaped(quoted: &[u8]) -> Result<Cow<'static, [u8]>, Error> {
 pub(crate) fn text_length(json: &[u8]) -> Result<(usize, bool), Error> {
     let (mut at, mut has_escapes) = (1, false);
     loop {
-        at += json.get(at..).and_then(find_special).ok_or(Error::Json)?;
+        at += json.get(at..).and_then(find_quote_or_backslash).ok_or(Error::Json)?;
         if json[at] == b'"' {
             return Ok((at + 1, has_escapes));
         }
@@ -170,7 +170,7 @@ pub(crate) fn text_length(json: &[u8]) -> Result<(usize, bool), Error> {
 /// Finds the first quote or backslash. Most strings are too short for `memchr` to pay off, so this tests eight bytes at
 /// a time.
 #[inline]
-pub(crate) fn find_special(bytes: &[u8]) -> Option<usize> {
+pub(crate) fn find_quote_or_backslash(bytes: &[u8]) -> Option<usize> {
     const ONES: u64 = u64::MAX / 0xff;
     // Sets the top bit of the lowest zero byte, and possibly of higher bytes.
     let zeros = |word: u64| word.wrapping_sub(ONES) & !word & (ONES << 7);

@@ -11,5 +11,5 @@ mod span;
 
 pub use self::config::{Config, Error};
 pub use self::propagation::{inject, inject_grpc};
-pub use self::provider::{Caller, Provider};
+pub use self::provider::{CallerTrust, Provider};
 pub use self::span::Span;

@@ -15,7 +15,7 @@ use tonic::transport::{Channel, Endpoint};
 
 use crate::config::{Config, Error, MILLION, Target};
 use crate::propagation;
-use crate::span::{ENABLED, INSTALLED, Span, bounded};
+use crate::span::{ENABLED, GLOBAL_TRACER, Span, truncate_attribute};
 
 const DEFAULT_ENDPOINT: &str = "localhost:4317";
 const EXPORT_TIMEOUT: Duration = Duration::from_secs(10);
@@ -23,7 +23,7 @@ const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Whether the sender of a request may decide that it is sampled.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Caller {
+pub enum CallerTrust {
     /// The request continues the caller's trace.
     Trusted,
     /// The request starts a new trace with a link to the caller's.
@@ -42,11 +42,11 @@ impl Provider {
     ///
     /// Fails if the configuration is invalid. The collector does not have to be reachable.
     pub fn start(config: &Config, resource: &[(&'static str, &str)]) -> Result<Self, Error> {
-        Self::start_via(config, resource, &Endpoint::connect_lazy)
+        Self::start_with_connector(config, resource, &Endpoint::connect_lazy)
     }
 
     /// Like [`Provider::start`], with a function that opens the channel to a TCP endpoint.
-    pub fn start_via(
+    pub fn start_with_connector(
         config: &Config,
         resource: &[(&'static str, &str)],
         connect: &dyn Fn(&Endpoint) -> Channel,
@@ -68,18 +68,18 @@ impl Provider {
 
     /// Makes this the provider of [`Span::root`]. Only the first call in a process has an effect.
     pub fn install(&self) {
-        INSTALLED.get_or_init(|| self.tracer.clone());
+        GLOBAL_TRACER.get_or_init(|| self.tracer.clone());
     }
 
     /// Starts the span of an incoming request that was received `elapsed` ago.
-    pub fn server(&self, name: &str, headers: &HeaderMap, caller: Caller, elapsed: Duration) -> Span {
+    pub fn start_server_span(&self, name: &str, headers: &HeaderMap, caller: CallerTrust, elapsed: Duration) -> Span {
         let remote = propagation::extract(headers);
-        let builder = SpanBuilder::from_name(bounded(&name))
+        let builder = SpanBuilder::from_name(truncate_attribute(&name))
             .with_kind(SpanKind::Server)
             .with_start_time(SystemTime::now() - elapsed);
         match caller {
-            Caller::Trusted => Span::start(&self.tracer, builder, &remote),
-            Caller::Untrusted => {
+            CallerTrust::Trusted => Span::start(&self.tracer, builder, &remote),
+            CallerTrust::Untrusted => {
                 let link = Link::with_context(remote.span().span_context().clone());
                 Span::start(&self.tracer, builder.with_links(vec![link]), &Context::new())
             }

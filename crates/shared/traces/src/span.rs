@@ -17,7 +17,7 @@ const MAX_VALUE_BYTES: usize = 2048;
 /// Whether this process has started a provider.
 pub(crate) static ENABLED: AtomicBool = AtomicBool::new(false);
 /// The tracer of [`Span::root`].
-pub(crate) static INSTALLED: OnceLock<SdkTracer> = OnceLock::new();
+pub(crate) static GLOBAL_TRACER: OnceLock<SdkTracer> = OnceLock::new();
 
 pub(crate) fn current() -> Option<Context> {
     ENABLED.load(Ordering::Relaxed).then(Context::current).filter(|context| context.has_active_span())
@@ -36,22 +36,22 @@ impl Span {
     /// Starts a new trace, if a provider is [installed](crate::Provider::install).
     pub fn root(name: &'static str) -> Self {
         let start = |tracer| Self::start(tracer, SpanBuilder::from_name(name), &Context::new());
-        INSTALLED.get().map(start).unwrap_or_default()
+        GLOBAL_TRACER.get().map(start).unwrap_or_default()
     }
 
     /// Starts a child of the current span, if that span is sampled.
     pub fn child(name: impl Display) -> Self {
-        Self::nested(&name, SpanKind::Internal).unwrap_or_default()
+        Self::child_of_current(&name, SpanKind::Internal).unwrap_or_default()
     }
 
     /// Like [`Span::child`], for a request to another process.
     pub fn client(name: impl Display) -> Self {
-        Self::nested(&name, SpanKind::Client).unwrap_or_default()
+        Self::child_of_current(&name, SpanKind::Client).unwrap_or_default()
     }
 
-    fn nested(name: &dyn Display, kind: SpanKind) -> Option<Self> {
+    fn child_of_current(name: &dyn Display, kind: SpanKind) -> Option<Self> {
         let parent = current().filter(|parent| parent.span().span_context().is_sampled())?;
-        Some(Self::start(parent.get()?, SpanBuilder::from_name(bounded(name)).with_kind(kind), &parent))
+        Some(Self::start(parent.get()?, SpanBuilder::from_name(truncate_attribute(name)).with_kind(kind), &parent))
     }
 
     fn sampled(&self) -> Option<SpanRef<'_>> {
@@ -67,7 +67,7 @@ impl Span {
     #[must_use]
     pub fn with(self, key: &'static str, value: impl Display) -> Self {
         if let Some(span) = self.sampled() {
-            span.set_attribute(KeyValue::new(key, bounded(&value)));
+            span.set_attribute(KeyValue::new(key, truncate_attribute(&value)));
         }
         self
     }
@@ -82,7 +82,7 @@ impl Span {
     /// Sets the span's status to an error.
     pub fn fail(&self, error: &dyn Display) {
         if let Some(span) = self.sampled() {
-            span.set_status(Status::error(bounded(error)));
+            span.set_status(Status::error(truncate_attribute(error)));
         }
     }
 
@@ -95,7 +95,7 @@ impl Span {
     }
 }
 
-pub(crate) fn bounded(value: &dyn Display) -> Cow<'static, str> {
+pub(crate) fn truncate_attribute(value: &dyn Display) -> Cow<'static, str> {
     let text = value.to_string();
     text[..text.floor_char_boundary(MAX_VALUE_BYTES)].to_owned().into()
 }

@@ -139,7 +139,7 @@ pub fn no_number_is_too_large_for_a_node(c: &Cluster) -> anyhow::Result<()> {
 
 pub fn a_private_image_is_not_for_the_neighbours(c: &Cluster) -> anyhow::Result<()> {
     let is_local_cluster = c.dir().join("nodes").exists();
-    let own = if is_local_cluster { coxswain::cluster::REGISTRY } else { "172.31.0.1:5000" };
+    let own = if is_local_cluster { coxswain::cluster::TEST_REGISTRY } else { "172.31.0.1:5000" };
     let run_from = |registry: &str, name: &str, password: &str, policy: &str| {
         let login = format!("--docker-server={registry} --docker-username=user --docker-password={password}");
         c.k(&format!("create secret docker-registry {name} {login}"))?;

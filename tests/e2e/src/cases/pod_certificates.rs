@@ -2,7 +2,7 @@
 
 use anyhow::{Context, ensure};
 use jiff::{SignedDuration, Timestamp};
-use pki::{Authority, Pair};
+use pki::{Authority, CertAndKey};
 use serde_json::{Value, json};
 
 use super::devices::{pod, runs};
@@ -74,7 +74,7 @@ pub fn a_pod_reads_its_trust_bundle_and_certificate(c: &Cluster) -> anyhow::Resu
     await_file(c, "cert.pem", &cert_pem)?;
     await_file(c, "ca.pem", ca.cert_pem())?;
     contains(&read(c, "api.pem")?, &["-----BEGIN CERTIFICATE-----"])?;
-    let first = Pair { cert_pem, key_pem: read(c, "key.pem")? };
+    let first = CertAndKey { cert_pem, key_pem: read(c, "key.pem")? };
     ensure!(first.is_matched(), "the key does not match the certificate");
 
     // A restarted kubelet requests a new certificate. Until that is issued, it keeps the old one and updates the rest.
@@ -87,7 +87,7 @@ pub fn a_pod_reads_its_trust_bundle_and_certificate(c: &Cluster) -> anyhow::Resu
     ensure!(read(c, "cert.pem")? == first.cert_pem && read(c, "key.pem")? == first.key_pem, "the old files are gone");
     let cert_pem = sign(c, &ca, &request)?;
     await_file(c, "cert.pem", &cert_pem)?;
-    ensure!(Pair { cert_pem, key_pem: read(c, "key.pem")? }.is_matched(), "the new key does not match");
+    ensure!(CertAndKey { cert_pem, key_pem: read(c, "key.pem")? }.is_matched(), "the new key does not match");
 
     c.k("delete pod certified")?;
     c.k(&format!("delete clustertrustbundle {BUNDLE}")).map(drop)

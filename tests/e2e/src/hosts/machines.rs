@@ -72,7 +72,7 @@ impl Hosts {
         let (cluster, dir) =
             (Cluster::empty()?, tempfile::Builder::new().prefix("coxswain-hosts.").tempdir_in("/var/tmp")?);
         let (shared, xtask) = (dir.path().join("shared"), cluster.bin().join("xtask"));
-        let plugins = host_setup::cni::find().context("the CNI plugins are not installed")?;
+        let plugins = host_setup::cni::find_plugin_dir().context("the CNI plugins are not installed")?;
         let init = ["init", &plugins.to_string_lossy(), "--ipv6", "--mirror", &format!("http://{GATEWAY}:5000")];
         output(&mut host_command(&cluster, dir.path(), &init), "host init")?;
         outside(&format!("{xtask:?} images --dir {shared:?}/images"))?;

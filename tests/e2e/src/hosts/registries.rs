@@ -198,7 +198,7 @@ pub fn registries_work_with_newer_containerds(h: &Hosts) -> anyhow::Result<()> {
 }
 
 fn join_with_containerd(h: &Hosts, dir: &Path, name: &str) -> anyhow::Result<()> {
-    let plugins = host_setup::cni::find().context("the CNI plugins are not installed")?;
+    let plugins = host_setup::cni::find_plugin_dir().context("the CNI plugins are not installed")?;
     let edits = format!(
         "s|/opt/cni/bin|{}|; s|[a-z0-9.]*/pause:[0-9.]*|coxswain.test/pause:3.10|; /restrict_oom/s/false/true/",
         plugins.display()

@@ -14,7 +14,7 @@ use anyhow::{Context, Result, bail, ensure};
 use bytes::Bytes;
 use futures::future::LocalBoxFuture;
 use history::{Answer, At, History, Keys, Outcome, Put, Range, Request, Watch};
-use recorder::observer::{End, observe, resumed};
+use recorder::observer::{WatchEnd, observe, resumed_watch};
 use recorder::{Recorder, TICKS_PER_SECOND};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -192,7 +192,7 @@ impl Scene<'_> {
         {
             history.watches.extend(ended.context("a watcher panicked")??);
         }
-        history.operations = self.recorder.take();
+        history.operations = self.recorder.take_operations();
         Ok(history)
     }
 }
@@ -206,12 +206,12 @@ async fn watch_on(
     let mut watches = Vec::new();
     loop {
         let end = observe(&mut watch, &mut client, &recorder, last.clone(), CALM).await;
-        let next = resumed(&watch);
+        let next = resumed_watch(&watch);
         let done = std::mem::replace(&mut watch, next);
         if !done.responses.is_empty() {
             watches.push(done);
         }
-        if end == End::Complete {
+        if end == WatchEnd::Complete {
             return Ok(watches);
         }
         tokio::time::sleep(Duration::from_millis(50)).await;

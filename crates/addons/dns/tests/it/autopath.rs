@@ -13,7 +13,7 @@ use crate::server::{Server, start, summary};
 /// Makes queries from loopback count as coming from a pod in the namespace `shop`.
 fn asked_by_a_pod(server: Server) -> Server {
     let pod = json!({"metadata": {"namespace": "shop"}, "spec": {}, "status": {"podIPs": [{"ip": "127.0.0.1"}]}});
-    server.autopath.apply(&Change::Added(Arc::new(serde_json::from_value(pod).expect("a Pod"))));
+    server.autopath.apply_pod_change(&Change::Added(Arc::new(serde_json::from_value(pod).expect("a Pod"))));
     server.service("shop", "web", json!({"clusterIP": "10.96.0.20"}));
     server.service("bank", "web", json!({"clusterIP": "10.96.0.30"}));
     server

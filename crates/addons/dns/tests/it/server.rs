@@ -6,7 +6,7 @@ use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 
 use dns::autopath::Autopath;
-use dns::clients::Clients;
+use dns::clients::AllowedClients;
 use dns::cluster::Cluster;
 use dns::forward::Forwarder;
 use dns::handler::Handler;
@@ -47,7 +47,7 @@ pub async fn start_at(address: SocketAddr, upstreams: Vec<SocketAddr>, synced: b
     let forwarder = Arc::new(Forwarder::new(upstreams, Vec::new()));
     let registry = daemon::metrics::Metrics::default();
     let metrics = registry.register(|registry| Metrics::register(registry, &forwarder.hits, &forwarder.misses));
-    let clients = Arc::new(Clients::new(&[]));
+    let clients = Arc::new(AllowedClients::new(&[]));
     clients.set_synced();
     let autopath = Arc::new(Autopath::new(&zone, Vec::new()).expect("a short zone"));
     let synced = Arc::new(AtomicBool::new(synced));

@@ -1,6 +1,6 @@
 //! The index follows the objects, and leaves nothing behind.
 
-use dns::index::{Found, Index};
+use dns::index::{Index, LookupResult};
 use dns::records::records_of;
 use hickory_proto::rr::{LowerName, Name, RecordType};
 use proptest::prelude::*;
@@ -81,10 +81,10 @@ proptest! {
         (0..4).for_each(|s| index.remove_service(&key(s)));
         prop_assert_eq!(index.name_count(), Index::new(zone.clone()).name_count());
         let namespace = LowerName::new(&Name::from_ascii("shop.svc.cluster.local.").expect("a name"));
-        prop_assert_eq!(index.find(&namespace), Found::Missing);
+        prop_assert_eq!(index.find(&namespace), LookupResult::Missing);
         for i in 0..6 {
             let ip = format!("10.244.0.{i}").parse().expect("an address");
-            prop_assert!(index.reverse(ip).is_empty());
+            prop_assert!(index.ptr_records(ip).is_empty());
         }
     }
 }

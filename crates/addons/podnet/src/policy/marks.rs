@@ -11,21 +11,21 @@ use crate::vxlan::{PORT, VNI};
 
 const TABLE: &str = "coxswain-marks";
 /// Set on packets that enter the bridge, and on VXLAN after the policy table has accepted its sender.
-pub const FROM_POD: u32 = 0x20;
+pub const FROM_POD_MARK: u32 = 0x20;
 /// Set on packets that leave the bridge, after the policy table has accepted them.
-pub const TO_POD: u32 = 0x40;
+pub const TO_POD_MARK: u32 = 0x40;
 
 #[derive(Default)]
-pub struct Marks {
+pub struct MarkTable {
     /// The table as nft listed it after it was written.
     listing: Option<String>,
 }
 
-impl Marks {
+impl MarkTable {
     /// Writes the table unless it is known to exist. Fails if the policy table is missing.
     pub async fn ensure(&mut self, bridge: &str) -> anyhow::Result<()> {
         if self.listing.is_none() {
-            nft::apply(&script(bridge)).await.with_context(|| format!("failed to write nftables table {TABLE}"))?;
+            nft::apply(&nft_script(bridge)).await.with_context(|| format!("failed to write nftables table {TABLE}"))?;
             let listing = nft::list_table(FAMILY, TABLE).await?;
             self.listing = Some(listing.context("another process is flushing the nftables ruleset")?);
         }
@@ -47,7 +47,7 @@ pub async fn remove() -> anyhow::Result<()> {
     Ok(())
 }
 
-fn script(bridge: &str) -> String {
+fn nft_script(bridge: &str) -> String {
     // The first command changes nothing, but aborts the transaction if the policy table was flushed meanwhile.
     format!(
         r#"add counter {FAMILY} {POLICY_TABLE} denied
@@ -56,15 +56,15 @@ flush table {FAMILY} {TABLE}
 table {FAMILY} {TABLE} {{
     chain from-pod {{
         type filter hook prerouting priority 200; policy accept;
-        iifname "{bridge}" meta mark set meta mark | {FROM_POD}
+        iifname "{bridge}" meta mark set meta mark | {FROM_POD_MARK}
     }}
     chain from-tunnel {{
         type filter hook input priority 200; policy accept;
-        udp dport {PORT} @th,96,24 {VNI} meta mark set meta mark | {FROM_POD}
+        udp dport {PORT} @th,96,24 {VNI} meta mark set meta mark | {FROM_POD_MARK}
     }}
     chain to-pod {{
         type filter hook postrouting priority 200; policy accept;
-        oifname "{bridge}" meta mark set meta mark | {TO_POD}
+        oifname "{bridge}" meta mark set meta mark | {TO_POD_MARK}
     }}
 }}
 "#

@@ -15,7 +15,7 @@ use std::collections::BTreeSet;
 use std::fmt::{Display, Write};
 use std::net::IpAddr;
 
-use netpolicy::plan::{Direction, Filter, LocalPod, Plan};
+use netpolicy::plan::{Direction, DirectionRules, LocalPod, NodePolicyRules};
 use netpolicy::rule::{Ports, Protocol, Rule};
 
 use crate::vxlan::{PORT, VNI};
@@ -26,18 +26,18 @@ pub const TABLE: &str = "coxswain-policy";
 const MAX_COMMENT_BYTES: usize = 127;
 
 #[derive(Clone, Copy)]
-struct Family {
+struct IpFamily {
     header: &'static str,
     address_type: &'static str,
     ipv4: bool,
 }
 
-const FAMILIES: [Family; 2] = [
-    Family { header: "ip", address_type: "ipv4_addr", ipv4: true },
-    Family { header: "ip6", address_type: "ipv6_addr", ipv4: false },
+const FAMILIES: [IpFamily; 2] = [
+    IpFamily { header: "ip", address_type: "ipv4_addr", ipv4: true },
+    IpFamily { header: "ip6", address_type: "ipv6_addr", ipv4: false },
 ];
 
-impl Family {
+impl IpFamily {
     fn has(self, ip: IpAddr) -> bool {
         ip.is_ipv4() == self.ipv4
     }
@@ -46,15 +46,15 @@ impl Family {
 /// Returns the text of the table, or `None` if nothing is restricted and there must be no table.
 ///
 /// If the addresses of the `nodes` are given, there is always a table, and only they may send VXLAN.
-pub fn render(plan: &Plan, bridge: &str, nodes: Option<&BTreeSet<IpAddr>>) -> Option<String> {
+pub fn render(plan: &NodePolicyRules, bridge: &str, nodes: Option<&BTreeSet<IpAddr>>) -> Option<String> {
     if plan.is_empty() && nodes.is_none() {
         return None;
     }
     let mut text = format!("table {FAMILY} {TABLE} {{\n\tcounter denied {{\n\t}}\n\tcounter unknown {{\n\t}}\n");
     for (direction, filter) in plan {
-        DirectionWriter::new(*direction, &mut text).filter(filter, bridge);
+        DirectionWriter::new(*direction, &mut text).write_rules(filter, bridge);
     }
-    text.extend(nodes.map(tunnel_sources));
+    text.extend(nodes.map(vxlan_source_rules));
     Some(text + &block_vxlan_from_pods(bridge) + "}\n")
 }
 
@@ -64,19 +64,24 @@ pub(crate) fn with_chains(table: Option<String>, chains: &str) -> Option<String>
 }
 
 /// Drops our VXLAN unless a node sent it. This is part of the policy table so that a rollback removes it.
-fn tunnel_sources(nodes: &BTreeSet<IpAddr>) -> String {
+fn vxlan_source_rules(nodes: &BTreeSet<IpAddr>) -> String {
     let (mut text, vxlan) = (String::new(), format!("udp dport {PORT} @th,96,24 {VNI}"));
     let mut lines = vec!["type filter hook input priority filter - 1; policy accept;".to_owned()];
     for family in FAMILIES {
         let addresses = Vec::from_iter(nodes.iter().filter(|ip| family.has(**ip)));
         if !addresses.is_empty() {
             let set = format!("nodes-{}", family.header);
-            block(&mut text, "set", &set, &[format!("type {}", family.address_type), elements(&addresses)]);
+            write_block(
+                &mut text,
+                "set",
+                &set,
+                &[format!("type {}", family.address_type), render_elements(&addresses)],
+            );
             lines.push(format!("{vxlan} {} saddr @{set} accept", family.header));
         }
     }
     lines.push(format!("{vxlan} counter name \"denied\" drop"));
-    block(&mut text, "chain", "filter-tunnel-sources", &lines);
+    write_block(&mut text, "chain", "filter-tunnel-sources", &lines);
     text
 }
 
@@ -108,20 +113,21 @@ impl<'a> DirectionWriter<'a> {
         }
     }
 
-    fn filter(&mut self, filter: &Filter, bridge: &str) {
+    fn write_rules(&mut self, filter: &DirectionRules, bridge: &str) {
         for (index, policy) in filter.policies.iter().enumerate() {
             let chain = format!("{}-policy-{index}", self.name);
             let rules = policy.rules.iter().enumerate();
-            let lines: Vec<_> = rules.flat_map(|(index, rule)| self.rule(&format!("{chain}-{index}"), rule)).collect();
-            block(self.text, "chain", &chain, &lines);
+            let lines: Vec<_> =
+                rules.flat_map(|(index, rule)| self.render_rule(&format!("{chain}-{index}"), rule)).collect();
+            write_block(self.text, "chain", &chain, &lines);
         }
         for (index, pod) in filter.pods.iter().enumerate().filter(|(_, pod)| !pod.policies.is_empty()) {
-            self.pod(index, pod, filter);
+            self.write_pod_chain(index, pod, filter);
         }
-        self.base(filter, bridge);
+        self.write_base_chain(filter, bridge);
     }
 
-    fn base(&mut self, filter: &Filter, bridge: &str) {
+    fn write_base_chain(&mut self, filter: &DirectionRules, bridge: &str) {
         let mut lines = vec![
             "type filter hook forward priority filter - 1; policy accept;".to_owned(),
             "ct state established,related accept".to_owned(),
@@ -130,13 +136,13 @@ impl<'a> DirectionWriter<'a> {
         ];
         for family in FAMILIES {
             let map = format!("{}-pods-{}", self.name, family.header);
-            let verdicts = self.verdicts(filter, family);
+            let verdicts = self.verdict_entries(filter, family);
             if !verdicts.is_empty() {
-                block(
+                write_block(
                     self.text,
                     "map",
                     &map,
-                    &[format!("type {} : verdict", family.address_type), elements(&verdicts)],
+                    &[format!("type {} : verdict", family.address_type), render_elements(&verdicts)],
                 );
                 lines.push(format!("{} {} vmap @{map}", family.header, self.own));
             }
@@ -145,10 +151,10 @@ impl<'a> DirectionWriter<'a> {
         // elsewhere.
         lines.push(format!("{} != \"{bridge}\" accept", self.interface));
         lines.push("counter name \"unknown\" drop".to_owned());
-        block(self.text, "chain", &format!("filter-{}", self.name), &lines);
+        write_block(self.text, "chain", &format!("filter-{}", self.name), &lines);
     }
 
-    fn verdicts(&self, filter: &Filter, family: Family) -> Vec<String> {
+    fn verdict_entries(&self, filter: &DirectionRules, family: IpFamily) -> Vec<String> {
         let mut verdicts = Vec::new();
         for (index, pod) in filter.pods.iter().enumerate() {
             let verdict =
@@ -158,7 +164,7 @@ impl<'a> DirectionWriter<'a> {
         verdicts
     }
 
-    fn pod(&mut self, index: usize, pod: &LocalPod, filter: &Filter) {
+    fn write_pod_chain(&mut self, index: usize, pod: &LocalPod, filter: &DirectionRules) {
         let mut lines = Vec::new();
         // A pod may always reach itself, and that traffic passes this hook if it goes through a Service.
         for family in FAMILIES {
@@ -169,15 +175,15 @@ impl<'a> DirectionWriter<'a> {
             lines.push(format!("jump {}-policy-{policy} {}", self.name, comment(&filter.policies[*policy].name)));
         }
         lines.push(format!("counter name \"denied\" drop {}", comment(&pod.name)));
-        block(self.text, "chain", &format!("{}-pod-{index}", self.name), &lines);
+        write_block(self.text, "chain", &format!("{}-pod-{index}", self.name), &lines);
     }
 
     /// Writes the rule's sets, and returns its lines.
-    fn rule(&mut self, name: &str, rule: &Rule) -> Vec<String> {
+    fn render_rule(&mut self, name: &str, rule: &Rule) -> Vec<String> {
         let mut lines = Vec::new();
         for family in FAMILIES {
-            let Some(peers) = self.peers(name, rule, family) else { continue };
-            let ports = rule.ports.as_ref().map_or(vec![String::new()], |ports| self.ports(name, ports, family));
+            let Some(peers) = self.peer_match(name, rule, family) else { continue };
+            let ports = rule.ports.as_ref().map_or(vec![String::new()], |ports| self.port_matches(name, ports, family));
             for line in ports.iter().map(|ports| format!("{ports}{peers}accept")) {
                 // A rule without addresses is the same for both families, and is written once.
                 if !lines.contains(&line) {
@@ -189,43 +195,47 @@ impl<'a> DirectionWriter<'a> {
     }
 
     /// Returns the match for a rule's peers, or `None` if it has no peers in this IP family.
-    fn peers(&mut self, name: &str, rule: &Rule, family: Family) -> Option<String> {
+    fn peer_match(&mut self, name: &str, rule: &Rule, family: IpFamily) -> Option<String> {
         let Some(peers) = &rule.peers else { return Some(String::new()) };
         let peers: Vec<_> = peers.iter().filter(|network| family.has(network.addr())).collect();
         if peers.is_empty() {
             return None;
         }
         let set = format!("{name}-peers-{}", family.header);
-        block(
+        write_block(
             self.text,
             "set",
             &set,
-            &[format!("type {}", family.address_type), "flags interval".into(), elements(&spans(&peers))],
+            &[
+                format!("type {}", family.address_type),
+                "flags interval".into(),
+                render_elements(&address_ranges(&peers)),
+            ],
         );
         Some(format!("{} {} @{set} ", family.header, self.peer))
     }
 
     /// Returns alternative matches for the ports.
-    fn ports(&mut self, name: &str, ports: &Ports, family: Family) -> Vec<String> {
+    fn port_matches(&mut self, name: &str, ports: &Ports, family: IpFamily) -> Vec<String> {
         let numbered = ports.numbered.iter().map(|(protocol, range)| match (range.start(), range.end()) {
-            (first, last) if first == last => format!("{} dport {first} ", keyword(*protocol)),
-            (first, last) => format!("{} dport {first}-{last} ", keyword(*protocol)),
+            (first, last) if first == last => format!("{} dport {first} ", protocol_keyword(*protocol)),
+            (first, last) => format!("{} dport {first}-{last} ", protocol_keyword(*protocol)),
         });
         let mut matches: Vec<String> = numbered.collect();
         let named = ports.named.iter().filter(|(ip, _, _)| family.has(*ip));
         let named: Vec<_> =
-            named.map(|(ip, protocol, port)| format!("{ip} . {} . {port}", keyword(*protocol))).collect();
+            named.map(|(ip, protocol, port)| format!("{ip} . {} . {port}", protocol_keyword(*protocol))).collect();
         if !named.is_empty() {
             let set = format!("{name}-ports-{}", family.header);
             let key = format!("type {} . inet_proto . inet_service", family.address_type);
-            block(self.text, "set", &set, &[key, elements(&named)]);
+            write_block(self.text, "set", &set, &[key, render_elements(&named)]);
             matches.push(format!("{} daddr . meta l4proto . th dport @{set} ", family.header));
         }
         matches
     }
 }
 
-fn block(text: &mut String, kind: &str, name: &str, lines: &[String]) {
+fn write_block(text: &mut String, kind: &str, name: &str, lines: &[String]) {
     let _ = writeln!(text, "\t{kind} {name} {{");
     for line in lines {
         let _ = writeln!(text, "\t\t{line}");
@@ -234,7 +244,7 @@ fn block(text: &mut String, kind: &str, name: &str, lines: &[String]) {
 }
 
 /// Merges adjacent prefixes into ranges. One `except` can produce up to 128 prefixes, and nft is slow with large sets.
-fn spans(ordered: &[&ipnet::IpNet]) -> Vec<String> {
+fn address_ranges(ordered: &[&ipnet::IpNet]) -> Vec<String> {
     let number = |ip: IpAddr| match ip {
         IpAddr::V4(ip) => u128::from(ip.to_bits()),
         IpAddr::V6(ip) => ip.to_bits(),
@@ -247,7 +257,7 @@ fn spans(ordered: &[&ipnet::IpNet]) -> Vec<String> {
     .collect()
 }
 
-fn elements(elements: &[impl Display]) -> String {
+fn render_elements(elements: &[impl Display]) -> String {
     format!("elements = {{ {} }}", elements.iter().map(ToString::to_string).collect::<Vec<_>>().join(", "))
 }
 
@@ -257,7 +267,7 @@ fn comment(name: &str) -> String {
     format!("comment \"{}\"", harmless.take(MAX_COMMENT_BYTES).collect::<String>())
 }
 
-fn keyword(protocol: Protocol) -> &'static str {
+fn protocol_keyword(protocol: Protocol) -> &'static str {
     match protocol {
         Protocol::Tcp => "tcp",
         Protocol::Udp => "udp",

@@ -11,14 +11,14 @@ use daemon::health::Health;
 use k8s_openapi::api::core::v1::Node;
 use k8s_openapi::api::networking::v1::NetworkPolicy;
 use kube::Client;
-use netpolicy::handover::Handover;
-use netpolicy::plan::{Direction, Filter, Plan};
+use netpolicy::handover::PeerSyncTransition;
+use netpolicy::plan::{Direction, DirectionRules, NodePolicyRules};
 use netpolicy::pods;
 use tokio::sync::{Notify, watch};
 use tokio::time::{Instant, MissedTickBehavior};
 use tokio_util::sync::CancellationToken;
 
-use super::marks::Marks;
+use super::marks::MarkTable;
 use super::render::{render, with_chains};
 use super::table::{self, Table};
 use super::watches::{PolicyWatches, Watcher};
@@ -39,16 +39,16 @@ pub(crate) struct Enforcer {
     watcher: Watcher,
     policies: Informer<NetworkPolicy>,
     watches: Option<PolicyWatches>,
-    handover: Handover,
+    handover: PeerSyncTransition,
     /// The Nodes, which provide the allowed VXLAN senders and the pod CIDRs.
     nodes: Option<Informer<Node>>,
     table: Table,
-    marks: Marks,
+    marks: MarkTable,
     /// Marks packets even while there are no policies, for the filter on the VXLAN devices.
     pub(crate) always_marks: bool,
     /// Further nftables chains that the pod network needs, which are written into the policy table.
     extra_chains: String,
-    applied: watch::Sender<Option<Plan>>,
+    applied: watch::Sender<Option<NodePolicyRules>>,
     metrics: PolicyMetrics,
     enforced: watch::Sender<bool>,
 }
@@ -85,10 +85,10 @@ impl Enforcer {
             watcher,
             policies,
             watches: None,
-            handover: Handover::default(),
+            handover: PeerSyncTransition::default(),
             nodes: None,
             table,
-            marks: Marks::default(),
+            marks: MarkTable::default(),
             always_marks: false,
             extra_chains: String::new(),
             applied: watch::Sender::new(None),
@@ -102,7 +102,7 @@ impl Enforcer {
     }
 
     /// Returns the plan that is in the kernel: `None` before the first sync and after a failed one.
-    pub(crate) fn applied(&self) -> watch::Receiver<Option<Plan>> {
+    pub(crate) fn applied_rules(&self) -> watch::Receiver<Option<NodePolicyRules>> {
         self.applied.subscribe()
     }
 
@@ -121,9 +121,9 @@ impl Enforcer {
     /// has no [gate](crate::gate) and lets them start.
     pub(crate) async fn block_after_boot(&mut self) -> anyhow::Result<()> {
         let has_pods = nix::net::if_::if_nametoindex(self.bridge_name.as_str()).is_ok();
-        if !has_pods && table::listing().await?.is_none() {
-            let closed = |direction| (direction, Filter { pods: Vec::new(), policies: Vec::new() });
-            let plan = Plan::from([Direction::Egress, Direction::Ingress].map(closed));
+        if !has_pods && table::read_table().await?.is_none() {
+            let closed = |direction| (direction, DirectionRules { pods: Vec::new(), policies: Vec::new() });
+            let plan = NodePolicyRules::from([Direction::Egress, Direction::Ingress].map(closed));
             self.table.sync(render(&plan, &self.bridge_name, Some(&BTreeSet::new()))).await?;
         }
         Ok(())
@@ -131,8 +131,8 @@ impl Enforcer {
 
     /// Marks the packets that an earlier process's table accepts, so that adding the filter to a VXLAN device does not
     /// interrupt its traffic until the first sync.
-    pub(crate) async fn mark_existing(&mut self) -> anyhow::Result<()> {
-        if self.always_marks && table::listing().await?.is_some() {
+    pub(crate) async fn mark_accepted_packets(&mut self) -> anyhow::Result<()> {
+        if self.always_marks && table::read_table().await?.is_some() {
             self.marks.ensure(&self.bridge_name).await?;
         }
         Ok(())
@@ -159,9 +159,9 @@ impl Enforcer {
                 return;
             }
             let started = Instant::now();
-            let Some(plan) = self.plan() else {
+            let Some(plan) = self.rules_to_enforce() else {
                 tokio::time::sleep(COALESCE_DELAY).await;
-                self.plan_outdated().await;
+                self.wait_until_outdated().await;
                 continue;
             };
             let result = self.sync(plan, started).await;
@@ -180,7 +180,7 @@ impl Enforcer {
         }
     }
 
-    async fn sync(&mut self, plan: Plan, started: Instant) -> anyhow::Result<()> {
+    async fn sync(&mut self, plan: NodePolicyRules, started: Instant) -> anyhow::Result<()> {
         let nodes = self.nodes.as_ref().map(|nodes| node_addresses(&nodes.list()));
         let table = render(&plan, &self.bridge_name, nodes.as_ref());
         if self.table.sync(with_chains(table, &self.extra_chains)).await? {
@@ -190,7 +190,8 @@ impl Enforcer {
             self.marks.ensure(&self.bridge_name).await?;
         }
         self.metrics.sync_duration.observe(started.elapsed().as_secs_f64());
-        let isolated = |direction| plan.get(&direction).map_or(0, Filter::isolated).try_into().unwrap_or(i64::MAX);
+        let isolated =
+            |direction| plan.get(&direction).map_or(0, DirectionRules::isolated).try_into().unwrap_or(i64::MAX);
         self.metrics.ingress_isolated.set(isolated(Direction::Ingress));
         self.metrics.egress_isolated.set(isolated(Direction::Egress));
         if self.applied.borrow().as_ref() != Some(&plan) {
@@ -199,7 +200,7 @@ impl Enforcer {
         Ok(())
     }
 
-    async fn is_intact(&mut self) -> anyhow::Result<bool> {
+    async fn are_tables_intact(&mut self) -> anyhow::Result<bool> {
         let has_marks = self.marks.is_intact().await?;
         Ok(self.table.is_intact().await? && has_marks)
     }
@@ -213,16 +214,16 @@ impl Enforcer {
     }
 
     /// Returns the rules to enforce, or `None` to keep the nftables table of the previous process.
-    fn plan(&mut self) -> Option<Plan> {
+    fn rules_to_enforce(&mut self) -> Option<NodePolicyRules> {
         let nodes = self.nodes.as_ref().map(Informer::list).unwrap_or_default();
         match &mut self.watches {
-            Some(watches) => watches.plan(&self.policies.list(), &nodes, &mut self.handover),
-            None => Some(self.handover.unrestricted()),
+            Some(watches) => watches.update_watches(&self.policies.list(), &nodes, &mut self.handover),
+            None => Some(self.handover.unrestricted_plan()),
         }
     }
 
     /// Waits for a change, or for the end of the grace period for peers whose watch has not synced.
-    async fn plan_outdated(&self) {
+    async fn wait_until_outdated(&self) {
         let changed = self.watcher.wake.notified();
         if let (Some(watches), Some(deadline)) = (&self.watches, self.handover.deadline()) {
             let _ = tokio::time::timeout_at(watches.started + deadline, changed).await;
@@ -235,10 +236,10 @@ impl Enforcer {
     async fn wait_for_work(&mut self, checks: &mut tokio::time::Interval) {
         loop {
             tokio::select! {
-                () = self.plan_outdated() => return,
+                () = self.wait_until_outdated() => return,
                 _ = checks.tick() => {}
             }
-            match self.is_intact().await {
+            match self.are_tables_intact().await {
                 Ok(true) => {}
                 Ok(false) => {
                     self.metrics.repairs.inc();
@@ -268,7 +269,7 @@ pub(crate) async fn restrict_tunnels_only(
     nodes.synced().await;
     let mut table = Table::default();
     while !token.is_cancelled() {
-        let wanted = render(&Plan::new(), &bridge, Some(&node_addresses(&nodes.list())));
+        let wanted = render(&NodePolicyRules::new(), &bridge, Some(&node_addresses(&nodes.list())));
         if let Err(error) = table.is_intact().await.and(table.sync(with_chains(wanted, &extra_chains)).await) {
             tracing::error!(error = format!("{error:#}"), "failed to restrict VXLAN to nodes; will retry");
         }

@@ -27,11 +27,11 @@ impl Table {
             return Ok(false);
         }
         self.known = None;
-        let script = script(listing().await?.as_deref(), wanted.as_deref());
+        let script = update_script(read_table().await?.as_deref(), wanted.as_deref());
         if let Some(script) = &script {
             nft::apply(script).await.context("failed to write the NetworkPolicy nftables table")?;
         }
-        let listing = listing().await?;
+        let listing = read_table().await?;
         anyhow::ensure!(
             listing.is_some() == wanted.is_some(),
             "another process is modifying the NetworkPolicy nftables table"
@@ -43,30 +43,30 @@ impl Table {
     /// Returns whether the table is unchanged. If not, the next sync writes it again.
     pub async fn is_intact(&mut self) -> anyhow::Result<bool> {
         let Some(AppliedTable { listing: Some(written), text: Some(text) }) = &self.known else { return Ok(true) };
-        let probe = probe(text);
-        if listing().await?.as_ref() != Some(written) || !(probe.is_empty() || nft::all_exist(&probe).await?) {
+        let probe = map_check_script(text);
+        if read_table().await?.as_ref() != Some(written) || !(probe.is_empty() || nft::all_exist(&probe).await?) {
             self.known = None;
         }
         Ok(self.known.is_some())
     }
 }
 
-pub(super) async fn listing() -> anyhow::Result<Option<String>> {
+pub(super) async fn read_table() -> anyhow::Result<Option<String>> {
     nft::list_table(FAMILY, TABLE).await.context("failed to read the NetworkPolicy nftables table")
 }
 
 /// Returns input for `nft --check` that fails if a map was flushed, which the table's listing does not show. It deletes
 /// the first element of each map.
-fn probe(table: &str) -> String {
+fn map_check_script(table: &str) -> String {
     let check = |map: &str| {
         let (_, elements) = table.split_once(&format!("map {map} {{"))?.1.split_once("elements = { ")?;
         Some(format!("delete element {FAMILY} {TABLE} {map} {{ {} }}\n", elements.split_once(" :")?.0))
     };
-    names(table, "map").filter_map(check).collect()
+    declared_names(table, "map").filter_map(check).collect()
 }
 
 /// Returns the commands that turn the table `present` into `wanted`.
-fn script(present: Option<&str>, wanted: Option<&str>) -> Option<String> {
+fn update_script(present: Option<&str>, wanted: Option<&str>) -> Option<String> {
     match (present, wanted) {
         (None, wanted) => wanted.map(str::to_owned),
         (Some(_), None) => Some(format!("delete table {FAMILY} {TABLE}\n")),
@@ -78,16 +78,16 @@ fn script(present: Option<&str>, wanted: Option<&str>) -> Option<String> {
 /// could pass the new one before it has rules and the old one after it has lost them.
 fn flush_commands(present: &str, wanted: &str) -> String {
     let mut script = format!("flush table {FAMILY} {TABLE}\n");
-    let stays = |name: &str| name.starts_with("filter-") && names(wanted, "chain").any(|other| other == name);
+    let stays = |name: &str| name.starts_with("filter-") && declared_names(wanted, "chain").any(|other| other == name);
     // Maps refer to chains, so they go first.
     for kind in ["map", "set", "chain"] {
-        for name in names(present, kind).filter(|name| !stays(name)) {
+        for name in declared_names(present, kind).filter(|name| !stays(name)) {
             let _ = writeln!(script, "delete {kind} {FAMILY} {TABLE} {name}");
         }
     }
     script
 }
 
-fn names<'a>(table: &'a str, kind: &'a str) -> impl Iterator<Item = &'a str> {
+fn declared_names<'a>(table: &'a str, kind: &'a str) -> impl Iterator<Item = &'a str> {
     table.lines().filter_map(move |line| line.trim().strip_prefix(kind)?.strip_prefix(' ')?.strip_suffix(" {"))
 }

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use k8s_openapi::api::core::v1::Pod;
 use netpolicy::dns;
-use netpolicy::plan::{Direction, Plan, plan};
+use netpolicy::plan::{Direction, NodePolicyRules, plan};
 use netpolicy::pods::{self, Pods};
 use netpolicy::rule::{Protocol, Rule};
 use serde::de::DeserializeOwned;
@@ -61,20 +61,21 @@ fn cluster() -> Vec<Value> {
 }
 
 /// Node a's plan for policies of the namespace shop.
-fn planned(specs: &[Value], cluster: Vec<Value>) -> Plan {
+fn planned(specs: &[Value], cluster: Vec<Value>) -> NodePolicyRules {
     let mut all: Vec<Arc<Pod>> = cluster.into_iter().map(object).collect();
-    all.iter_mut().for_each(|pod| pods::trim(Arc::make_mut(pod)));
+    all.iter_mut().for_each(|pod| pods::trim_pod(Arc::make_mut(pod)));
     let namespaces = ["shop", "lab", "kube-system"]
         .map(|name| object(json!({"metadata": {"name": name, "labels": {"team": name}}})));
     let policy = |(i, spec)| object(json!({"metadata": {"namespace": "shop", "name": format!("p{i}")}, "spec": spec}));
     let ports = json!([{"name": "dns-tcp", "port": 53}, {"name": "metrics", "port": 9153}]);
-    let servers =
-        [dns::stand_in(&object(json!({"addressType": "IPv4", "endpoints": [{"addresses": [PLANE]}], "ports": ports})))];
+    let servers = [dns::placeholder_pod(&object(
+        json!({"addressType": "IPv4", "endpoints": [{"addresses": [PLANE]}], "ports": ports}),
+    ))];
     let policies = Vec::from_iter(specs.iter().enumerate().map(policy));
     plan("a", &policies, &Pods::new(&all, &namespaces), &Pods::new(&servers, &namespaces))
 }
 
-fn allows(plan: &Plan, direction: Direction, from: IpAddr, to: IpAddr, port: u16) -> bool {
+fn allows(plan: &NodePolicyRules, direction: Direction, from: IpAddr, to: IpAddr, port: u16) -> bool {
     let Some(filter) = plan.get(&direction) else { return true };
     let (own, peer) = if direction == Direction::Ingress { (to, from) } else { (from, to) };
     let Some(pod) = filter.pods.iter().find(|pod| pod.ips.contains(&own)) else { return false };

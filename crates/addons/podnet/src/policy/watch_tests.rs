@@ -8,12 +8,12 @@ use std::time::Duration;
 use api::selector::Selector;
 use k8s_openapi::api::core::v1::{Namespace, Pod};
 use k8s_openapi::api::networking::v1::NetworkPolicy;
-use netpolicy::handover::{GRACE, Handover, STARTUP_GRACE};
-use netpolicy::plan::{Direction, Plan, plan};
+use netpolicy::handover::{GRACE, PeerSyncTransition, STARTUP_GRACE};
+use netpolicy::plan::{Direction, NodePolicyRules, plan};
 use netpolicy::pods::Pods;
 use netpolicy::rule::{Protocol, Rule};
 use netpolicy::scope::Scope;
-use netpolicy::watches::{Decision, MAX_WATCHES, Planner, PodCidrs, WATCH_ALL_HOLD_TIME, mark_reused_addresses};
+use netpolicy::watches::{MAX_WATCHES, PodCidrs, WATCH_ALL_HOLD_TIME, WatchPlan, WatchPlanner, mark_reused_addresses};
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 use serde_json::{Value, json};
@@ -26,8 +26,8 @@ struct World {
     namespaces: Vec<Arc<Namespace>>,
     pods: Vec<Arc<Pod>>,
     policies: Vec<Arc<NetworkPolicy>>,
-    planner: Planner,
-    handover: Handover,
+    planner: WatchPlanner,
+    handover: PeerSyncTransition,
     synced: BTreeSet<Scope>,
     now: Duration,
 }
@@ -37,7 +37,7 @@ impl World {
     fn new(size: usize) -> Self {
         let app = |n: usize| if n < 2 { "a" } else { "b" };
         let namespace = |n: usize| object(json!({"metadata": {"name": n.to_string(), "labels": {"app": app(n)}}}));
-        let mut planner = Planner::new("0");
+        let mut planner = WatchPlanner::new("0");
         planner.set_blocking_nodes((0..size).map(|n| n.to_string()).collect());
         Self {
             nodes: (0..size).map(|n| n.to_string()).collect(),
@@ -45,7 +45,7 @@ impl World {
             pods: vec![object(pod("0", "db", "0", &["10.0.0.200"], 80))],
             policies: Vec::new(),
             planner,
-            handover: Handover::default(),
+            handover: PeerSyncTransition::default(),
             synced: BTreeSet::new(),
             now: Duration::ZERO,
         }
@@ -67,31 +67,31 @@ impl World {
         selected.cloned().collect()
     }
 
-    fn rules(&self, pods: &[Arc<Pod>]) -> Plan {
+    fn rules(&self, pods: &[Arc<Pod>]) -> NodePolicyRules {
         plan("0", &self.policies, &Pods::new(pods, &self.namespaces), &Pods::new(&[], &[]))
     }
 
     /// Plans once. Then each new watch syncs if `syncs` returns true.
-    fn step(&mut self, mut syncs: impl FnMut() -> bool) -> Decision {
+    fn step(&mut self, mut syncs: impl FnMut() -> bool) -> WatchPlan {
         let cidr = |node: &str| vec![format!("10.0.{node}.0/24").parse().expect("a CIDR")];
         let cidrs = PodCidrs::from_iter(self.nodes.iter().map(|node| (node.as_str(), cidr(node))));
         let synced = BTreeMap::from_iter(self.synced.iter().map(|scope| (scope.clone(), self.list(scope))));
         let own = self.list(&Scope::of_node("0"));
-        let decision = self.planner.plan(&self.policies, &self.namespaces, &cidrs, &own, &synced, self.now);
+        let decision = self.planner.plan_watches(&self.policies, &self.namespaces, &cidrs, &own, &synced, self.now);
         assert!(decision.watches.len() <= MAX_WATCHES + 1);
         self.synced = decision.watches.iter().filter(|scope| synced.contains_key(scope) || syncs()).cloned().collect();
         decision
     }
 
     /// Like `step`, and returns the plan to enforce.
-    fn enforce(&mut self, syncs: impl FnMut() -> bool) -> Option<Plan> {
+    fn enforce(&mut self, syncs: impl FnMut() -> bool) -> Option<NodePolicyRules> {
         let decision = self.step(syncs);
         let latest = self.rules(&decision.pods);
-        self.handover.choose(latest, &self.policies, &self.namespaces, &decision)
+        self.handover.choose_plan(latest, &self.policies, &self.namespaces, &decision)
     }
 
     /// Lets all watches sync, and asserts that exactly the rules from all pods are then enforced.
-    fn enforce_settled(&mut self) -> Plan {
+    fn enforce_settled(&mut self) -> NodePolicyRules {
         self.settle();
         let full = self.rules(&self.pods);
         assert_eq!(self.enforce(|| true).as_ref(), Some(&full));
@@ -193,11 +193,14 @@ fn random_pods(rng: &mut StdRng, n: u16) -> Vec<Arc<Pod>> {
 }
 
 /// Asserts that two plans for the same policies isolate the same pods, and that `narrow` allows no more than `wide`.
-fn assert_within(narrow: &Plan, wide: &Plan) {
-    let watches =
-        |plan: &Plan| Vec::from_iter(plan.iter().map(|(direction, filter)| (*direction, filter.pods.clone())));
+fn assert_within(narrow: &NodePolicyRules, wide: &NodePolicyRules) {
+    let watches = |plan: &NodePolicyRules| {
+        Vec::from_iter(plan.iter().map(|(direction, filter)| (*direction, filter.pods.clone())))
+    };
     assert_eq!(watches(narrow), watches(wide));
-    let rules = |plan: &Plan| Vec::from_iter(plan.values().flat_map(|it| &it.policies).flat_map(|it| it.rules.clone()));
+    let rules = |plan: &NodePolicyRules| {
+        Vec::from_iter(plan.values().flat_map(|it| &it.policies).flat_map(|it| it.rules.clone()))
+    };
     let named = |rule: &Rule| rule.ports.clone().unwrap_or_default().named;
     for (narrow, wide) in rules(narrow).iter().zip(&rules(wide)) {
         assert_eq!(narrow.peers.is_some(), wide.peers.is_some());
@@ -278,7 +281,7 @@ fn too_many_watches_become_one_for_a_while() {
     assert_eq!(world.settle(), ["0/"]);
 }
 
-fn allows(plan: &Plan, direction: Direction, own: IpAddr, peer: IpAddr, port: u16) -> bool {
+fn allows(plan: &NodePolicyRules, direction: Direction, own: IpAddr, peer: IpAddr, port: u16) -> bool {
     let Some(filter) = plan.get(&direction) else { return true };
     let pod = filter.pods.iter().find(|pod| pod.ips.contains(&own)).expect("a local pod");
     let destination = if direction == Direction::Ingress { own } else { peer };
@@ -292,7 +295,7 @@ fn allows(plan: &Plan, direction: Direction, own: IpAddr, peer: IpAddr, port: u1
 #[test]
 fn traffic_unaffected_by_a_policy_change_keeps_its_verdict_in_any_sync_order() {
     let peers = Vec::from_iter((0..12).map(|n| IpAddr::from([10, 0, n % 4, n])));
-    let verdicts = |plan: &Plan| {
+    let verdicts = |plan: &NodePolicyRules| {
         let flows = peers.iter().flat_map(|peer| [80, 81, 82, 83].map(|port| (*peer, port)));
         Vec::from_iter(flows.flat_map(|(peer, port)| {
             [Direction::Egress, Direction::Ingress].map(|direction| allows(plan, direction, peers[0], peer, port))
@@ -339,7 +342,7 @@ fn a_slow_list_delays_no_revocation_of_a_peer() {
 fn a_slow_list_cuts_only_what_a_new_policy_cannot_allow() {
     let (mut world, peers) = (World::new(2), ["10.0.1.2", "10.0.0.3", "192.0.2.1"]);
     world.pods.extend([pod("0", "web", "1", &peers[..1], 80), pod("0", "api", "0", &peers[1..2], 80)].map(object));
-    world.handover.unrestricted();
+    world.handover.unrestricted_plan();
     let on_port = |port: u16| {
         vec![policy(0, 0, json!({"ingress": [{"from": [{"podSelector": app("web")}], "ports": [{"port": port}]}]}))]
     };

@@ -12,11 +12,11 @@ use k8s_openapi::api::networking::v1::NetworkPolicy;
 use kube::runtime::watcher::Config;
 use kube::{Api, Client, Resource};
 use netpolicy::dns;
-use netpolicy::handover::Handover;
-use netpolicy::plan::{Plan, plan};
+use netpolicy::handover::PeerSyncTransition;
+use netpolicy::plan::{NodePolicyRules, plan};
 use netpolicy::pods::{self, Pods};
 use netpolicy::scope::Scope;
-use netpolicy::watches::{Planner, mark_reused_addresses};
+use netpolicy::watches::{WatchPlanner, mark_reused_addresses};
 use serde::de::DeserializeOwned;
 use tokio::sync::Notify;
 use tokio::time::Instant;
@@ -26,7 +26,7 @@ use crate::plan::pod_cidrs;
 use crate::status;
 
 /// How often an unfinished list of pods is logged.
-const SLOW_LIST: Duration = Duration::from_secs(10);
+const SLOW_LIST_LOG_PERIOD: Duration = Duration::from_secs(10);
 
 /// Starts informers that trigger a sync.
 #[derive(Clone)]
@@ -61,12 +61,12 @@ impl Watcher {
     }
 
     /// Returns a watcher whose informers stop when the guard is dropped.
-    fn child(&self) -> (Self, DropGuard) {
+    fn scoped_watcher(&self) -> (Self, DropGuard) {
         let token = self.token.child_token();
         (Self { token: token.clone(), ..self.clone() }, token.drop_guard())
     }
 
-    fn pods(&self, scope: &Scope) -> PodWatch {
+    fn watch_pods(&self, scope: &Scope) -> PodWatch {
         tracing::debug!(?scope, "watching pods for NetworkPolicies");
         let api = match scope.namespace() {
             Some(namespace) => Api::namespaced(self.client.clone(), namespace),
@@ -77,13 +77,13 @@ impl Watcher {
             field_selector: scope.field_selector(),
             ..Config::default()
         };
-        let (watcher, stop) = self.child();
-        let informer =
-            watcher.watch(api, config, pods::trim, |old, new| pods::relevant_fields(old) == pods::relevant_fields(new));
+        let (watcher, stop) = self.scoped_watcher();
+        let informer = watcher
+            .watch(api, config, pods::trim_pod, |old, new| pods::relevant_fields(old) == pods::relevant_fields(new));
         let (listing, scope) = (informer.clone(), scope.clone());
         // Informer handlers are not called when the initial list ends, so this task triggers that sync.
         tokio::spawn(async move {
-            while tokio::time::timeout(SLOW_LIST, listing.synced()).await.is_err() {
+            while tokio::time::timeout(SLOW_LIST_LOG_PERIOD, listing.synced()).await.is_err() {
                 tracing::error!(?scope, "timed out listing pods for NetworkPolicies; check API server connectivity");
             }
             watcher.wake.notify_one();
@@ -105,7 +105,7 @@ pub(super) struct PolicyWatches {
     dns: Informer<EndpointSlice>,
     own: PodWatch,
     peers: BTreeMap<Scope, PodWatch>,
-    planner: Planner,
+    planner: WatchPlanner,
     /// The instant from which the monotonic times passed to the planner are measured.
     pub started: Instant,
     _stop: DropGuard,
@@ -113,16 +113,16 @@ pub(super) struct PolicyWatches {
 
 impl PolicyWatches {
     pub fn start(node_name: &str, watcher: &Watcher) -> Self {
-        let (watcher, stop) = watcher.child();
+        let (watcher, stop) = watcher.scoped_watcher();
         let trim = |namespace: &mut Namespace| pods::trim_metadata(&mut namespace.metadata);
         let slices = Api::namespaced(watcher.client.clone(), dns::NAMESPACE);
         Self {
             node_name: node_name.to_owned(),
             namespaces: watcher.watch_all(trim, |old, new| old.metadata.labels == new.metadata.labels),
-            dns: watcher.watch(slices, Config::default().labels(dns::SLICES), |_| (), |_, _| false),
-            own: watcher.pods(&Scope::of_node(node_name)),
+            dns: watcher.watch(slices, Config::default().labels(dns::DNS_SLICE_SELECTOR), |_| (), |_, _| false),
+            own: watcher.watch_pods(&Scope::of_node(node_name)),
             peers: BTreeMap::new(),
-            planner: Planner::new(node_name),
+            planner: WatchPlanner::new(node_name),
             started: Instant::now(),
             watcher,
             _stop: stop,
@@ -135,19 +135,19 @@ impl PolicyWatches {
     }
 
     /// Starts and stops peer watches. Returns the plan that `handover` chooses.
-    pub fn plan(
+    pub fn update_watches(
         &mut self,
         policies: &[Arc<NetworkPolicy>],
         nodes: &[Arc<Node>],
-        handover: &mut Handover,
-    ) -> Option<Plan> {
+        handover: &mut PeerSyncTransition,
+    ) -> Option<NodePolicyRules> {
         let (own, namespaces) = (self.own.informer.list(), self.namespaces.list());
         let cidrs = nodes.iter().map(|node| (pods::name(&node.metadata), pod_cidrs(node))).collect();
         let blocking = nodes.iter().filter(|node| status::reports_isolation(node));
         self.planner.set_blocking_nodes(blocking.filter_map(|node| node.metadata.name.clone()).collect());
         let synced = self.peers.iter().filter(|(_, watch)| watch.informer.is_synced());
         let synced = synced.map(|(scope, watch)| (scope.clone(), watch.informer.list())).collect();
-        let decision = self.planner.plan(policies, &namespaces, &cidrs, &own, &synced, self.started.elapsed());
+        let decision = self.planner.plan_watches(policies, &namespaces, &cidrs, &own, &synced, self.started.elapsed());
         if self.peers.extract_if(.., |scope, _| !decision.watches.contains(scope)).count() > 0 {
             // Sync again: these rules may include a pod whose deletion a watch that was just stopped never delivered.
             self.watcher.wake.notify_one();
@@ -156,12 +156,12 @@ impl PolicyWatches {
             tracing::info!("NetworkPolicies of this node's pods require watching all pods");
         }
         for scope in &decision.watches {
-            self.peers.entry(scope.clone()).or_insert_with_key(|scope| self.watcher.pods(scope));
+            self.peers.entry(scope.clone()).or_insert_with_key(|scope| self.watcher.watch_pods(scope));
         }
-        let servers = Vec::from_iter(self.dns.list().iter().map(|slice| dns::stand_in(slice)));
+        let servers = Vec::from_iter(self.dns.list().iter().map(|slice| dns::placeholder_pod(slice)));
         let (pods, servers) = (Pods::new(&decision.pods, &namespaces), Pods::new(&servers, &namespaces));
         let mut latest = plan(&self.node_name, policies, &pods, &servers);
         mark_reused_addresses(&mut latest, &own);
-        handover.choose(latest, policies, &namespaces, &decision)
+        handover.choose_plan(latest, policies, &namespaces, &decision)
     }
 }

@@ -8,9 +8,9 @@ const JUMP_IF_EQUAL: u16 = 0x15;
 const JUMP_IF_SET: u16 = 0x45;
 const RETURN: u16 = 0x06;
 /// `SKF_AD_OFF`: loads from this offset on read a packet's metadata.
-const METADATA: u32 = 0xffff_f000;
-const MARK: u32 = METADATA + 20;
-const VLAN_TAG_PRESENT: u32 = METADATA + 48;
+const METADATA_OFFSET: u32 = 0xffff_f000;
+const MARK_OFFSET: u32 = METADATA_OFFSET + 20;
+const VLAN_TAG_PRESENT: u32 = METADATA_OFFSET + 48;
 /// The size of a `struct sock_filter`.
 const INSTRUCTION_BYTES: usize = 8;
 
@@ -38,13 +38,13 @@ pub struct Program(Vec<[u8; INSTRUCTION_BYTES]>);
 
 impl Program {
     /// Appends a rule that applies if all `matches` hold.
-    pub fn rule(&mut self, matches: &[Match<'_>], verdict: Verdict) {
-        self.compare(matches);
+    pub fn add_rule(&mut self, matches: &[Match<'_>], verdict: Verdict) {
+        self.push_comparisons(matches);
         self.push(RETURN, 0, verdict as u32);
     }
 
     /// Skips the next instruction unless all `matches` hold.
-    fn compare(&mut self, matches: &[Match<'_>]) {
+    fn push_comparisons(&mut self, matches: &[Match<'_>]) {
         let comparisons = Vec::from_iter(matches.iter().copied().flat_map(comparisons));
         for (index, comparison) in comparisons.iter().enumerate() {
             let skipped = u8::try_from(2 * (comparisons.len() - index) - 1).expect("a rule has few matches");
@@ -54,15 +54,15 @@ impl Program {
     }
 
     /// Appends a rule that applies unless `wanted` holds.
-    pub fn rule_unless(&mut self, wanted: Match<'_>, verdict: Verdict) {
-        self.compare(&[wanted]);
+    pub fn add_rule_unless(&mut self, wanted: Match<'_>, verdict: Verdict) {
+        self.push_comparisons(&[wanted]);
         self.push(JUMP, 0, 1);
         self.push(RETURN, 0, verdict as u32);
     }
 
     /// Ends the program with the verdict for frames that match no rule.
     pub fn otherwise(mut self, verdict: Verdict) -> Self {
-        self.rule(&[], verdict);
+        self.add_rule(&[], verdict);
         self
     }
 
@@ -86,7 +86,7 @@ struct Comparison {
 fn comparisons(wanted: Match<'_>) -> Vec<Comparison> {
     let has_bit = |offset, value| vec![Comparison { load: LOAD_WORD, offset, jump: JUMP_IF_SET, value }];
     match wanted {
-        Match::Mark(bit) => has_bit(MARK, bit),
+        Match::Mark(bit) => has_bit(MARK_OFFSET, bit),
         Match::VlanTag => has_bit(VLAN_TAG_PRESENT, 1),
         Match::Bytes(start, bytes) => {
             let (load, size) = match bytes.len() % 4 {

@@ -13,16 +13,16 @@ use std::path::Path;
 use std::time::Duration;
 
 use anyhow::Context;
-use netpolicy::plan::Plan;
+use netpolicy::plan::NodePolicyRules;
 use nix::net::if_::if_nametoindex;
 use rtnetlink::Handle;
 use tokio::sync::watch;
 
 use self::filters::{Filters, Slot};
-use self::results::{Attachment, Results};
+use self::results::{CniResultCache, PodAttachment};
 use crate::config::Config;
 use crate::dir_watch::DirWatch;
-use crate::gate::Gate;
+use crate::gate::SandboxGate;
 use crate::warning::NodeWarning;
 
 const RETRY_DELAY: Duration = Duration::from_secs(1);
@@ -32,7 +32,7 @@ const TC_FAILURE_ADVICE: &str = "so new pods cannot start; load the sch_ingress 
 /// Makes a VXLAN device drop packets whose sender nftables has not checked, or removes that filter.
 pub async fn filter_tunnel(handle: &Handle, link: u32, is_required: bool) -> anyhow::Result<()> {
     if is_required {
-        let attached = tc::attach(handle, link, Slot::Source, &filters::tunnel()).await;
+        let attached = tc::attach(handle, link, Slot::Source, &filters::tunnel_filter()).await;
         return attached.context("failed to attach a tc filter; load the sch_ingress and cls_bpf kernel modules");
     }
     if let Err(error) = tc::detach(handle, link, Slot::Source).await {
@@ -41,10 +41,10 @@ pub async fn filter_tunnel(handle: &Handle, link: u32, is_required: bool) -> any
     Ok(())
 }
 
-pub struct Ports {
+pub struct BridgePortFilters {
     bridge: String,
     handle: Handle,
-    results: Results,
+    results: CniResultCache,
     attached: Filters,
     /// The ports that are redirected to their bandwidth limit, each with the index of its ifb device.
     shaped: BTreeSet<(u32, u32)>,
@@ -55,12 +55,12 @@ pub struct Ports {
     pinned: Option<u32>,
 }
 
-impl Ports {
+impl BridgePortFilters {
     pub fn new(config: &Config) -> anyhow::Result<Self> {
         Ok(Self {
             bridge: config.bridge_name.clone(),
             handle: crate::routes::connect_handle()?,
-            results: Results::default(),
+            results: CniResultCache::default(),
             attached: Filters::new(),
             shaped: BTreeSet::new(),
             is_probed: false,
@@ -73,8 +73,8 @@ impl Ports {
     /// Calls `on_safe` after each such sync. Returns when the enforcer stops.
     pub async fn run(
         mut self,
-        mut enforced: watch::Receiver<Option<Plan>>,
-        mut gate: Gate,
+        mut enforced: watch::Receiver<Option<NodePolicyRules>>,
+        mut gate: SandboxGate,
         mut warning: NodeWarning,
         on_safe: impl Fn(),
     ) {
@@ -108,9 +108,9 @@ impl Ports {
         Ok(())
     }
 
-    async fn sync(&mut self, enforced: Option<&Plan>) -> anyhow::Result<()> {
+    async fn sync(&mut self, enforced: Option<&NodePolicyRules>) -> anyhow::Result<()> {
         if !self.is_probed {
-            tc::probe(&self.handle)
+            tc::check_kernel_support(&self.handle)
                 .await
                 .with_context(|| format!("the kernel cannot attach tc filters, {TC_FAILURE_ADVICE}"))?;
             self.is_probed = true;
@@ -127,7 +127,7 @@ impl Ports {
                 }
             }
         }
-        let wanted = filters::plan(bridge, &ports, enforced);
+        let wanted = filters::desired_filters(bridge, &ports, enforced);
         let attached = std::mem::take(&mut self.attached);
         let mut result = Ok(());
         // The newest ports come first, because their containers are about to start.
@@ -147,12 +147,12 @@ impl Ports {
     }
 
     /// Restores the bandwidth plugin's redirects, which our filters displaced. A failure does not affect isolation.
-    async fn restore_egress_limits(&mut self, ports: &BTreeMap<u32, Attachment>) {
+    async fn restore_egress_limits(&mut self, ports: &BTreeMap<u32, PodAttachment>) {
         let shaped = std::mem::take(&mut self.shaped);
         for (link, port) in ports.iter().filter(|(link, _)| self.attached.contains_key(&(**link, Slot::Source))) {
             let Some(shaper) = port.shaper.as_deref().and_then(|name| if_nametoindex(name).ok()) else { continue };
             if !shaped.contains(&(*link, shaper))
-                && let Err(error) = tc::redirect(&self.handle, *link, shaper).await
+                && let Err(error) = tc::redirect_to_ifb(&self.handle, *link, shaper).await
             {
                 let pod = port.pod.as_deref();
                 tracing::warn!(%error, pod, "failed to restore a pod's egress bandwidth limit; will retry");

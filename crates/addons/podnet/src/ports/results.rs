@@ -14,11 +14,11 @@ use serde_json::Value;
 pub const DIRECTORY: &str = "/var/lib/cni/results";
 
 /// The bandwidth plugin's devices have names with this prefix.
-const SHAPER_PREFIX: &str = "bwp";
+const IFB_NAME_PREFIX: &str = "bwp";
 
 /// A pod's connection to the bridge.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Attachment {
+pub struct PodAttachment {
     /// The name of the host's end of the veth pair.
     pub link: String,
     /// The pod, as `namespace/name`.
@@ -31,11 +31,11 @@ pub struct Attachment {
 
 /// The files that were read already. `None` stands for a result of another network.
 #[derive(Default)]
-pub struct Results(BTreeMap<PathBuf, Option<Attachment>>);
+pub struct CniResultCache(BTreeMap<PathBuf, Option<PodAttachment>>);
 
-impl Results {
+impl CniResultCache {
     /// Returns the attachments to `bridge` whose link exists, by interface index.
-    pub fn read(&mut self, bridge: &str) -> std::io::Result<BTreeMap<u32, Attachment>> {
+    pub fn read(&mut self, bridge: &str) -> std::io::Result<BTreeMap<u32, PodAttachment>> {
         let mut known = std::mem::take(&mut self.0);
         for entry in std::fs::read_dir(DIRECTORY)? {
             let path = entry?.path();
@@ -45,23 +45,23 @@ impl Results {
                 self.0.insert(path, attachment);
             }
         }
-        let indexed = |port: &Attachment| Some((if_nametoindex(port.link.as_str()).ok()?, port.clone()));
+        let indexed = |port: &PodAttachment| Some((if_nametoindex(port.link.as_str()).ok()?, port.clone()));
         Ok(self.0.values().flatten().filter_map(indexed).collect())
     }
 }
 
 /// The bridge plugin lists the bridge, the host's end of the veth pair and the pod's end, in that order. Chained plugins
 /// append theirs.
-fn parse(cached: &Value, bridge: &str) -> Option<Attachment> {
+fn parse(cached: &Value, bridge: &str) -> Option<PodAttachment> {
     let result = &cached["result"];
     let ([_, host, pod], chained) =
         result["interfaces"].as_array()?.split_first_chunk().filter(|(own, _)| own[0]["name"] == bridge)?;
-    let shaper = chained.iter().filter_map(|link| link["name"].as_str()).find(|name| name.starts_with(SHAPER_PREFIX));
+    let shaper = chained.iter().filter_map(|link| link["name"].as_str()).find(|name| name.starts_with(IFB_NAME_PREFIX));
     let mac: Option<Vec<u8>> = pod["mac"].as_str()?.split(':').map(|byte| u8::from_str_radix(byte, 16).ok()).collect();
     let address = |ip: &Value| Some(ip["address"].as_str()?.parse::<IpNet>().ok()?.addr());
     let argument = |name: &str| cached["cniArgs"].as_array()?.iter().find(|pair| pair[0] == name)?[1].as_str();
     let name = argument("K8S_POD_NAMESPACE").zip(argument("K8S_POD_NAME"));
-    Some(Attachment {
+    Some(PodAttachment {
         link: host["name"].as_str()?.to_owned(),
         pod: name.map(|(namespace, name)| format!("{namespace}/{name}")),
         mac: mac?.try_into().ok()?,
@@ -87,7 +87,7 @@ mod tests {
         let (link, pod, ips) = ("veth1".into(), Some("shop/db".into()), vec![[10, 0, 0, 3].into()]);
         assert_eq!(
             parse(&cached, "cni0"),
-            Some(Attachment { link, pod, mac: [2, 0, 0, 0, 0, 255], ips, shaper: None })
+            Some(PodAttachment { link, pod, mac: [2, 0, 0, 0, 0, 255], ips, shaper: None })
         );
         assert_eq!(parse(&cached, "other0"), None);
         for field in ["", "/result", "/result/interfaces", "/result/interfaces/1", "/result/interfaces/2/mac"] {

@@ -28,29 +28,29 @@ const TCA_ACT_OPTIONS: u16 = 2;
 const TCA_MIRRED_PARMS: u16 = 2;
 const TCA_EGRESS_REDIR: u32 = 1;
 const TC_ACT_STOLEN: u32 = 4;
-/// The redirect runs after the filters of every [`FilterSlot`], because no later filter sees a redirected frame.
+/// The redirect runs after the filters of every [`Slot`], because no later filter sees a redirected frame.
 const REDIRECT_PRIORITY: u32 = 3;
 
 /// Adds a filter, or replaces it atomically.
 pub async fn attach(handle: &Handle, link: u32, slot: Slot, program: &Program) -> io::Result<()> {
     add_qdisc(handle, link).await?;
     let verdicts = DefaultNla::new(TCA_BPF_FLAGS, TCA_BPF_FLAG_ACT_DIRECT.to_ne_bytes().to_vec());
-    add_filter(handle, filter(link, slot), program, verdicts).await
+    add_filter(handle, filter_message(link, slot), program, verdicts).await
 }
 
 /// Sends the frames that pass our filters on `link` through the ifb device `shaper`, as the bandwidth plugin does.
-pub async fn redirect(handle: &Handle, link: u32, shaper: u32) -> io::Result<()> {
+pub async fn redirect_to_ifb(handle: &Handle, link: u32, shaper: u32) -> io::Result<()> {
     // A `struct tc_mirred`. The kernel fills in the index, capabilities and reference counts.
     let mirred = [0, 0, TC_ACT_STOLEN, 0, 0, TCA_EGRESS_REDIR, shaper].map(u32::to_ne_bytes);
-    let options = encode(TCA_ACT_OPTIONS, encode(TCA_MIRRED_PARMS, mirred.concat()));
-    let first_action = encode(1, [encode(TCA_ACT_KIND, b"mirred\0".to_vec()), options].concat());
+    let options = encode_attribute(TCA_ACT_OPTIONS, encode_attribute(TCA_MIRRED_PARMS, mirred.concat()));
+    let first_action = encode_attribute(1, [encode_attribute(TCA_ACT_KIND, b"mirred\0".to_vec()), options].concat());
     // In a filter that has actions, this return value means that the frame matches.
     let match_all = Program::default().otherwise(Verdict::Pass);
-    let filter = filter_at(link, INGRESS, REDIRECT_PRIORITY);
+    let filter = filter_message_at(link, INGRESS, REDIRECT_PRIORITY);
     add_filter(handle, filter, &match_all, DefaultNla::new(TCA_BPF_ACT, first_action)).await
 }
 
-fn encode(kind: u16, value: Vec<u8>) -> Vec<u8> {
+fn encode_attribute(kind: u16, value: Vec<u8>) -> Vec<u8> {
     let mut bytes = Vec::new();
     [DefaultNla::new(kind, value)].emit(&mut bytes).expect("the attributes of an action are short");
     bytes
@@ -81,30 +81,30 @@ async fn add_qdisc(handle: &Handle, link: u32) -> io::Result<()> {
 }
 
 /// Checks on a temporary link that the kernel can attach filters.
-pub async fn probe(handle: &Handle) -> io::Result<()> {
-    const LINK: &str = "cox-tc-probe";
-    if if_nametoindex(LINK).is_err() {
-        handle.link().add(LinkBridge::new(LINK).build()).execute().await.map_err(io::Error::other)?;
+pub async fn check_kernel_support(handle: &Handle) -> io::Result<()> {
+    const PROBE_LINK_NAME: &str = "cox-tc-probe";
+    if if_nametoindex(PROBE_LINK_NAME).is_err() {
+        handle.link().add(LinkBridge::new(PROBE_LINK_NAME).build()).execute().await.map_err(io::Error::other)?;
     }
-    let link = if_nametoindex(LINK)?;
+    let link = if_nametoindex(PROBE_LINK_NAME)?;
     let attached = attach(handle, link, Slot::Source, &Program::default().otherwise(Verdict::Drop)).await;
     attached.and(handle.link().del_ifindex(link).execute().await.map_err(io::Error::other))
 }
 
 /// Removes a filter. Fails if it does not exist.
 pub async fn detach(handle: &Handle, link: u32, slot: Slot) -> io::Result<()> {
-    request(handle, DelFilter(filter(link, slot)), 0).await
+    request(handle, DelFilter(filter_message(link, slot)), 0).await
 }
 
-fn filter(link: u32, slot: Slot) -> TcMessage {
+fn filter_message(link: u32, slot: Slot) -> TcMessage {
     match slot {
-        Slot::FromPods => filter_at(link, INGRESS, 1),
-        Slot::Source => filter_at(link, INGRESS, 2),
-        Slot::ToPod => filter_at(link, EGRESS, 1),
+        Slot::FromPods => filter_message_at(link, INGRESS, 1),
+        Slot::Source => filter_message_at(link, INGRESS, 2),
+        Slot::ToPod => filter_message_at(link, EGRESS, 1),
     }
 }
 
-fn filter_at(link: u32, parent: TcHandle, priority: u32) -> TcMessage {
+fn filter_message_at(link: u32, parent: TcHandle, priority: u32) -> TcMessage {
     let mut filter = message(link, "bpf", parent, TcHandle::new(0, 244));
     filter.header.info = (priority << 16) | u32::from(ETH_P_ALL.to_be());
     filter

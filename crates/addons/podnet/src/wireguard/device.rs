@@ -9,7 +9,7 @@ use nl_wireguard::{WireguardIpAddress, WireguardParsed, WireguardParsedPeerFlags
 use rand::TryRng as _;
 use rtnetlink::{LinkUnspec, LinkWireguard};
 
-use super::peers::{Peer, Peers, Remotes};
+use super::peers::{Peer, Peers, RemoteNodes};
 use super::{DEVICE, PORT};
 use crate::addresses::{self, address};
 use crate::routes::Netlink;
@@ -47,13 +47,13 @@ pub async fn ensure(netlink: &Netlink, pod_cidrs: &[IpNet], mtu: u32) -> anyhow:
 /// Sets the key, port and peers. Returns the public key and the names of the nodes that are blocked.
 ///
 /// Only differences are written, so that existing sessions continue.
-pub async fn configure(remotes: &Remotes) -> anyhow::Result<(String, Vec<String>)> {
+pub async fn configure(remotes: &RemoteNodes) -> anyhow::Result<(String, Vec<String>)> {
     // The connection ends when `handle` is dropped.
     let (connection, mut handle, _) = nl_wireguard::new_connection().context("failed to open a netlink socket")?;
     tokio::spawn(connection);
     let mut found = handle.get_by_name(DEVICE).await.context("failed to read the WireGuard interface")?;
     if found.public_key.is_none() || found.listen_port != Some(PORT) {
-        let mut change = change();
+        let mut change = empty_device_update();
         change.listen_port = Some(PORT);
         change.private_key = found.public_key.is_none().then(private_key).transpose()?;
         handle.set(change).await.with_context(|| format!("failed to start WireGuard on UDP port {PORT}"))?;
@@ -67,14 +67,14 @@ pub async fn configure(remotes: &Remotes) -> anyhow::Result<(String, Vec<String>
     let peers = Vec::from_iter(stale.chain(changed));
     if !peers.is_empty() {
         tracing::info!(changed = peers.len(), total = wanted.len(), "updating WireGuard peers");
-        let mut change = change();
+        let mut change = empty_device_update();
         change.peers = Some(peers);
         handle.set(change).await.context("failed to set the WireGuard peers")?;
     }
     Ok((public_key, blocked))
 }
 
-fn change() -> WireguardParsed {
+fn empty_device_update() -> WireguardParsed {
     let mut change = WireguardParsed::default();
     change.iface_name = Some(DEVICE.to_owned());
     change

@@ -2,7 +2,7 @@
 
 use ipnet::IpNet;
 
-use super::{DEVICE, OUTSIDE_MARK};
+use super::{DEVICE, OUTSIDE_TUNNEL_MARK};
 
 /// Returns chains for the policy table. They drop packets from or to other nodes' pods that bypass the tunnel.
 pub fn chains(bridge: &str, cluster_cidrs: &[IpNet]) -> String {
@@ -16,7 +16,7 @@ pub fn chains(bridge: &str, cluster_cidrs: &[IpNet]) -> String {
     };
     let mark_outside = [
         format!(r#"iifname "{bridge}" ct direction original accept"#),
-        format!(r#"iifname != "{DEVICE}" ct status dnat meta mark set meta mark | {OUTSIDE_MARK}"#),
+        format!(r#"iifname != "{DEVICE}" ct status dnat meta mark set meta mark | {OUTSIDE_TUNNEL_MARK}"#),
     ];
     [
         // A pod's source address is accepted only from a local pod or through the tunnel.

@@ -15,13 +15,13 @@ use ipnet::IpNet;
 use crate::plan::Plan;
 use crate::routes::Netlink;
 use crate::{bridge, sysctl};
-use peers::Remotes;
+use peers::RemoteNodes;
 
 /// The UDP port. It differs from WireGuard's usual 51820, which a VPN on the host may use.
 const PORT: u16 = 51844;
 const DEVICE: &str = "cox-wg";
 /// The mark of connections that reached a pod through a node's address, outside the tunnel.
-const OUTSIDE_MARK: u32 = 0x80;
+const OUTSIDE_TUNNEL_MARK: u32 = 0x80;
 /// The size of the WireGuard, UDP and IP headers, over IPv4 and over IPv6.
 const OVERHEAD_BYTES: [u32; 2] = [32 + 8 + 20, 32 + 8 + 40];
 const ETHERNET_MTU: u32 = 1500;
@@ -30,7 +30,7 @@ const ETHERNET_MTU: u32 = 1500;
 #[derive(Default)]
 pub struct Tunnel {
     /// The other nodes, as the next sync is to configure them.
-    pub remotes: Remotes,
+    pub remotes: RemoteNodes,
     /// Whether pod traffic can no longer leave the node unencrypted.
     pub is_plaintext_blocked: bool,
     /// This node's public key, once the interface exists.
@@ -54,7 +54,7 @@ impl Tunnel {
         cluster_cidrs: &[IpNet],
     ) -> anyhow::Result<()> {
         let destinations = routes::destinations(plan, cluster_cidrs, &self.remotes);
-        routes::block(netlink, &destinations).await?;
+        routes::sync_unreachable_routes(netlink, &destinations).await?;
         routes::set_rules(netlink, &plan.pod_cidrs).await
     }
 
@@ -64,13 +64,13 @@ impl Tunnel {
         let index = device::ensure(netlink, &plan.pod_cidrs, mtu(link_mtu, plan)).await?;
         let (public_key, blocked) = device::configure(&self.remotes).await?;
         (self.public_key, self.blocked) = (Some(public_key), blocked);
-        routes::forward(netlink, &routes::destinations(plan, cluster_cidrs, &self.remotes), index).await?;
+        routes::sync_tunnel_routes(netlink, &routes::destinations(plan, cluster_cidrs, &self.remotes), index).await?;
         sysctl::use_marks_in_strict_source_checks(&bridge::uplink_names(netlink, &plan.addresses).await?)
     }
 }
 
 /// Adds the unreachable routes of the cluster's pods, before the Nodes are known. Removes nothing.
-pub async fn block_early(cluster_cidrs: &[IpNet]) -> anyhow::Result<()> {
+pub async fn add_unreachable_routes(cluster_cidrs: &[IpNet]) -> anyhow::Result<()> {
     routes::add_blocking_routes(&Netlink::connect(std::sync::Arc::default())?, cluster_cidrs).await
 }
 
@@ -79,7 +79,7 @@ pub async fn remove(netlink: &Netlink) -> anyhow::Result<()> {
     let removed = async {
         routes::set_rules(netlink, &[]).await?;
         netlink.delete_link(DEVICE).await?;
-        routes::block(netlink, &routes::Destinations::new()).await
+        routes::sync_unreachable_routes(netlink, &routes::Destinations::new()).await
     };
     removed.await.context("failed to remove the WireGuard interface and its routes")
 }

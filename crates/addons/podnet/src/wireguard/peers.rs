@@ -29,7 +29,7 @@ pub struct Peer {
 pub type Peers = BTreeMap<String, Peer>;
 
 #[derive(Debug)]
-struct Remote {
+struct RemoteNode {
     name: String,
     key: Option<String>,
     is_set_up: bool,
@@ -38,15 +38,15 @@ struct Remote {
 
 /// The other nodes that have pods.
 #[derive(Debug, Default)]
-pub struct Remotes {
-    nodes: Vec<Remote>,
+pub struct RemoteNodes {
+    nodes: Vec<RemoteNode>,
     /// The addresses of control-plane nodes, which pods also reach through the tunnel, because cluster DNS runs there.
     /// Workers' addresses are excluded: a node reports its own, and could attract pods' traffic to any server.
     pub hosts: BTreeSet<IpNet>,
 }
 
 /// Returns the node's public key, if its annotation holds a valid one.
-pub fn key(node: &Node) -> Option<&String> {
+pub fn public_key_of(node: &Node) -> Option<&String> {
     let is_key = |text: &&String| BASE64_STANDARD.decode(text).is_ok_and(|bytes| bytes.len() == KEY_BYTES);
     node.annotations().get(KEY_ANNOTATION).filter(is_key)
 }
@@ -55,7 +55,7 @@ pub fn is_control_plane(node: &Node) -> bool {
     node.labels().contains_key(CONTROL_PLANE_LABEL)
 }
 
-impl Remotes {
+impl RemoteNodes {
     /// Selects the nodes that `plan` routes to.
     pub fn of<'a>(plan: &Plan, nodes: impl IntoIterator<Item = &'a Node>) -> Self {
         let mut nodes = Vec::from_iter(nodes);
@@ -78,8 +78,8 @@ impl Remotes {
             }
             let is_usable = |ip: &&IpAddr| plan.addresses.iter().any(|own| own.is_ipv4() == ip.is_ipv4());
             let endpoint = ips.iter().find(is_usable).or(ips.first()).map(|ip| SocketAddr::new(*ip, PORT));
-            let (key, is_set_up) = (key(node).cloned(), status::reports_network(node));
-            remotes.push(Remote { name: node.name_any(), key, is_set_up, peer: Peer { endpoint, allowed } });
+            let (key, is_set_up) = (public_key_of(node).cloned(), status::reports_network(node));
+            remotes.push(RemoteNode { name: node.name_any(), key, is_set_up, peer: Peer { endpoint, allowed } });
         }
         for (host, owner) in &owners {
             remotes[*owner].peer.allowed.insert(*host);
@@ -140,9 +140,9 @@ mod tests {
     }
 
     /// The view of node 1, whose key is `public_key(1)`.
-    fn remotes(others: &[Node]) -> Remotes {
+    fn remotes(others: &[Node]) -> RemoteNodes {
         let nodes = [&[control_plane(1, &public_key(1))], others].concat();
-        Remotes::of(&crate::plan::plan("n1", &nodes).expect("a plan"), &nodes)
+        RemoteNodes::of(&crate::plan::desired_network("n1", &nodes).expect("a plan"), &nodes)
     }
 
     fn peer(n: u8, allowed: &[&str]) -> Peer {

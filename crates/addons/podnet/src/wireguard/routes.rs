@@ -22,13 +22,13 @@ use netlink_packet_route::route::{RouteAddress, RouteAttribute, RouteHeader, Rou
 use netlink_packet_route::rule::{RuleAttribute, RuleMessage};
 use rtnetlink::{RouteMessageBuilder, RuleMessageBuilder};
 
-use super::peers::Remotes;
-use super::{OUTSIDE_MARK, PORT};
+use super::peers::RemoteNodes;
+use super::{OUTSIDE_TUNNEL_MARK, PORT};
 use crate::plan::Plan;
 use crate::routes::{Netlink, PROTOCOL, route_to};
 
 const MAIN_TABLE: u32 = RouteHeader::RT_TABLE_MAIN as u32;
-const HOSTS_TABLE: u32 = PORT as u32;
+const CONTROL_PLANE_TABLE: u32 = PORT as u32;
 /// This priority puts our rules before those of Tailscale and of the main table.
 const RULE_PRIORITY: u32 = 5184;
 /// These route metrics distinguish our routes from those of other programs.
@@ -39,34 +39,34 @@ const UNREACHABLE_METRIC: u32 = PORT as u32;
 pub type Destinations = BTreeSet<(u32, IpNet)>;
 
 /// Returns all pod addresses and the control-plane hosts. Local pods have a more specific route to the bridge.
-pub fn destinations(plan: &Plan, cluster_cidrs: &[IpNet], remotes: &Remotes) -> Destinations {
+pub fn destinations(plan: &Plan, cluster_cidrs: &[IpNet], remotes: &RemoteNodes) -> Destinations {
     let is_used = |net: &IpNet| plan.pod_cidrs.iter().any(|own| own.addr().is_ipv4() == net.addr().is_ipv4());
     // The plan has routes outside the cluster's range only if that range is misconfigured.
     let outside = plan.routes.keys().filter(|cidr| !cluster_cidrs.iter().any(|cluster| cluster.contains(*cidr)));
     let pods = cluster_cidrs.iter().chain(outside).map(|cidr| (MAIN_TABLE, *cidr));
-    pods.chain(remotes.hosts.iter().map(|host| (HOSTS_TABLE, *host))).filter(|(_, net)| is_used(net)).collect()
+    pods.chain(remotes.hosts.iter().map(|host| (CONTROL_PLANE_TABLE, *host))).filter(|(_, net)| is_used(net)).collect()
 }
 
 /// Makes our unreachable routes exactly `wanted`.
-pub async fn block(netlink: &Netlink, wanted: &Destinations) -> anyhow::Result<()> {
-    sync(netlink, wanted, (RouteProtocol::Kernel, UNREACHABLE_METRIC), unreachable).await
+pub async fn sync_unreachable_routes(netlink: &Netlink, wanted: &Destinations) -> anyhow::Result<()> {
+    sync(netlink, wanted, (RouteProtocol::Kernel, UNREACHABLE_METRIC), unreachable_route).await
 }
 
 /// Adds unreachable routes to the main table, and keeps the others.
 pub async fn add_blocking_routes(netlink: &Netlink, ranges: &[IpNet]) -> anyhow::Result<()> {
     for to in ranges {
-        let request = netlink.handle.route().replace(unreachable(*to).priority(UNREACHABLE_METRIC).build());
+        let request = netlink.handle.route().replace(unreachable_route(*to).priority(UNREACHABLE_METRIC).build());
         request.execute().await.with_context(|| format!("cannot add the unreachable route to {to}"))?;
     }
     Ok(())
 }
 
-fn unreachable(to: IpNet) -> RouteMessageBuilder<IpAddr> {
+fn unreachable_route(to: IpNet) -> RouteMessageBuilder<IpAddr> {
     route_to(to).kind(RouteType::Unreachable).protocol(RouteProtocol::Kernel)
 }
 
 /// Makes our routes through the interface `index` exactly `wanted`.
-pub async fn forward(netlink: &Netlink, wanted: &Destinations, index: u32) -> anyhow::Result<()> {
+pub async fn sync_tunnel_routes(netlink: &Netlink, wanted: &Destinations, index: u32) -> anyhow::Result<()> {
     sync(netlink, wanted, (PROTOCOL, TUNNEL_METRIC), |to| route_to(to).output_interface(index)).await
 }
 
@@ -106,7 +106,7 @@ fn destination(route: &RouteMessage) -> Option<(u32, IpNet)> {
         }
     }
     let to = IpNet::new(ip?, route.header.destination_prefix_length).ok()?;
-    [MAIN_TABLE, HOSTS_TABLE].contains(&table).then_some((table, to))
+    [MAIN_TABLE, CONTROL_PLANE_TABLE].contains(&table).then_some((table, to))
 }
 
 /// Makes only packets from `sources` use the table of control-plane hosts, unless they have [`OUTSIDE_TUNNEL_MARK`].
@@ -115,7 +115,7 @@ pub async fn set_rules(netlink: &Netlink, sources: &[IpNet]) -> anyhow::Result<(
     for family in [AddressFamily::Inet, AddressFamily::Inet6] {
         // A kernel without this IP family or without policy routing has no rules to list.
         let all: Vec<RuleMessage> = rules.dump().match_family(family).execute().try_collect().await.unwrap_or_default();
-        let ours = [RuleAttribute::Table(HOSTS_TABLE), RuleAttribute::Priority(RULE_PRIORITY)];
+        let ours = [RuleAttribute::Table(CONTROL_PLANE_TABLE), RuleAttribute::Priority(RULE_PRIORITY)];
         for rule in all.into_iter().filter(|rule| ours.iter().all(|it| rule.attributes.contains(it))) {
             let matches = |from: &IpNet| {
                 rule.header.src_len == from.prefix_len()
@@ -130,8 +130,8 @@ pub async fn set_rules(netlink: &Netlink, sources: &[IpNet]) -> anyhow::Result<(
     for from in missing {
         let rule = RuleMessageBuilder::<IpAddr>::new()
             .source_prefix(from.addr(), from.prefix_len())
-            .fw_mask(OUTSIDE_MARK)
-            .table_id(HOSTS_TABLE)
+            .fw_mask(OUTSIDE_TUNNEL_MARK)
+            .table_id(CONTROL_PLANE_TABLE)
             .priority(RULE_PRIORITY)
             .protocol(RouteProtocol::Kernel);
         rules.add(rule.build()).execute().await.with_context(|| format!("cannot add the routing rule for {from}"))?;

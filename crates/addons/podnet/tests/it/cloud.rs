@@ -2,7 +2,7 @@
 
 use netfilter::testing::{command, in_namespace};
 use podnet::config::Mode;
-use podnet::plan::plan;
+use podnet::plan::desired_network;
 use serde_json::json;
 
 use crate::fail_closed::{WEB, closed, open};
@@ -34,7 +34,7 @@ pub fn cluster() -> (Node, Host) {
 
 pub fn sync_second_node(node: &Node, mode: Mode) {
     let nodes: Vec<_> = serde_json::from_value(node.api.lists.lock()["nodes"].clone()).expect("Nodes");
-    podnet_in(mode, &node.outside, Some(plan("node-2", &nodes).expect("a plan")));
+    podnet_in(mode, &node.outside, Some(desired_network("node-2", &nodes).expect("a plan")));
 }
 
 /// A VXLAN device keeps sending from its old local address until a route changes.

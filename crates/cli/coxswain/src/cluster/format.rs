@@ -15,12 +15,12 @@ const FORMATS: [(u32, Version, bool); 4] = [
 ];
 
 /// Whether this release can open a record with this number.
-pub fn is_known(number: u64) -> bool {
+pub fn is_known_format(number: u64) -> bool {
     number <= FORMAT_VERSION.into() || FORMATS.iter().any(|(known, ..)| number == u64::from(*known))
 }
 
 /// Returns the number of a record with these settings.
-pub fn number(kubernetes: Version, has_kubeadm_security: bool) -> anyhow::Result<u32> {
+pub fn format_version(kubernetes: Version, has_kubeadm_security: bool) -> anyhow::Result<u32> {
     let row = FORMATS.iter().find(|(_, version, security)| (*version, *security) == (kubernetes, has_kubeadm_security));
     Ok(row.with_context(|| format!("local clusters do not support Kubernetes {kubernetes}"))?.0)
 }
@@ -53,11 +53,11 @@ mod tests {
         };
         assert_eq!([None, Some(2), Some(4)].map(read), [false, false, true].map(|is_on| (Version::V1_36, is_on)));
         for settings in Version::ALL.iter().flat_map(|version| [(*version, false), (*version, true)]) {
-            let number = number(settings.0, settings.1)?;
+            let number = format_version(settings.0, settings.1)?;
             assert_eq!(read(Some(number)), settings);
-            assert!(is_known(number.into()) && (number > 4) == (settings.0 > Version::V1_36), "{number}");
+            assert!(is_known_format(number.into()) && (number > 4) == (settings.0 > Version::V1_36), "{number}");
         }
-        assert!(!is_known(3) && !is_known(7));
+        assert!(!is_known_format(3) && !is_known_format(7));
         Ok(())
     }
 }

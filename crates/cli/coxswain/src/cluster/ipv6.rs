@@ -9,26 +9,26 @@ use ipnet::Ipv6Net;
 pub(crate) struct Prefix(pub u8);
 
 impl Prefix {
-    fn host(self, subnet: u16, host: u8) -> Ipv6Addr {
+    fn host_address(self, subnet: u16, host: u8) -> Ipv6Addr {
         Ipv6Addr::new(0xfd63, 0x6f78, 0x7300 | u16::from(self.0), subnet, 0, 0, 0, host.into())
     }
 
-    pub fn nodes(self) -> Ipv6Net {
-        Ipv6Net::new_assert(self.host(0, 0), 64)
+    pub fn node_subnet(self) -> Ipv6Net {
+        Ipv6Net::new_assert(self.host_address(0, 0), 64)
     }
 
     /// The pod network, with room for 256 pod CIDRs.
-    pub fn pods(self) -> Ipv6Net {
-        Ipv6Net::new_assert(self.host(0x100, 0), 56)
+    pub fn pod_subnet(self) -> Ipv6Net {
+        Ipv6Net::new_assert(self.host_address(0x100, 0), 56)
     }
 
-    pub fn services(self) -> Ipv6Net {
-        Ipv6Net::new_assert(self.host(0x96, 0), 112)
+    pub fn service_subnet(self) -> Ipv6Net {
+        Ipv6Net::new_assert(self.host_address(0x96, 0), 112)
     }
 
     /// The IPv6 counterpart of an IPv4 address on the bridge's network.
     pub fn address(self, ipv4: Ipv4Addr) -> Ipv6Addr {
-        self.host(0, ipv4.octets()[3])
+        self.host_address(0, ipv4.octets()[3])
     }
 }
 
@@ -44,7 +44,7 @@ mod tests {
                 cluster.node_ips(&cluster.node(1)),
                 cluster.pod_cidrs(),
                 cluster.service_cidrs(),
-                cluster.balancer_addresses(),
+                cluster.load_balancer_ranges(),
             ]
         };
         assert_eq!(lists(false), ["172.30.2.11", "10.242.0.0/16", "10.96.0.0/12", "172.30.2.200-172.30.2.250"]);

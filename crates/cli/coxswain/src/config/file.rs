@@ -8,7 +8,7 @@ use serde::Deserialize;
 use serde::de::DeserializeOwned;
 
 use super::{BuiltIn, Config, NodeSettings, kind};
-use crate::switches::Requested;
+use crate::switches::RequestedSwitches;
 
 const API_VERSION: &str = "coxswain.io/v1alpha1";
 const KIND: &str = "Cluster";
@@ -17,7 +17,7 @@ const KIND: &str = "Cluster";
 #[derive(Debug, Default)]
 pub struct File {
     pub config: Config,
-    pub switches: Requested,
+    pub switches: RequestedSwitches,
     pub nodes: NodeSettings,
     pub name: Option<String>,
     /// The oldest supported version among a kind config's node images. It applies only to a new cluster.
@@ -28,7 +28,7 @@ pub struct File {
 
 #[derive(Deserialize)]
 #[serde(rename_all = "camelCase")]
-struct Header {
+struct TypeMeta {
     api_version: Option<String>,
 }
 
@@ -46,11 +46,11 @@ impl File {
     }
 
     pub(super) fn parse(text: &str, path: &Path) -> anyhow::Result<Self> {
-        let version = document::<Header>(text)?.and_then(|header| header.api_version);
+        let version = parse_single_document::<TypeMeta>(text)?.and_then(|header| header.api_version);
         let file = if version.is_some_and(|version| version.starts_with("kind.")) {
-            kind::translate(document(text)?.unwrap_or_default(), &std::env::current_dir()?, check_flag)?
+            kind::translate(parse_single_document(text)?.unwrap_or_default(), &std::env::current_dir()?, check_flag)?
         } else {
-            document::<Config>(text)?.unwrap_or_default().into_file(path)?
+            parse_single_document::<Config>(text)?.unwrap_or_default().into_file(path)?
         };
         file.config.validate()?;
         Ok(file)
@@ -71,7 +71,7 @@ impl Config {
         let image = self.ingress_image.take().as_deref().map(host_setup::ingress::parse_image).transpose();
         let ingress_image = image.map_err(|rule| anyhow!("ingressImage {rule}"))?;
         let version = self.kubernetes_version.take().map(|version| version.parse::<Version>()).transpose();
-        let switches = Requested {
+        let switches = RequestedSwitches {
             no_proxy,
             dns_pods: None,
             ingress: Some(self.ingress.take() == Some(true)),
@@ -84,7 +84,7 @@ impl Config {
 }
 
 /// Parses the only YAML document that is not empty, if there is one.
-fn document<T: DeserializeOwned>(text: &str) -> anyhow::Result<Option<T>> {
+fn parse_single_document<T: DeserializeOwned>(text: &str) -> anyhow::Result<Option<T>> {
     let mut documents = Vec::new();
     for document in host_setup::yaml::documents(text) {
         // The parser's snippet is left out, because it could show a password.

@@ -8,7 +8,7 @@ use host_setup::ingress::parse_image;
 use ipnet::Ipv4Net;
 
 use super::{BuiltIn, Config, File, Mount, Port, Proxy};
-use crate::switches::Requested;
+use crate::switches::RequestedSwitches;
 
 /// The flags of `coxswain up`.
 #[derive(Clone, Debug, Default, clap::Args)]
@@ -37,7 +37,7 @@ pub struct UpArgs {
     #[arg(long)]
     pub mount: Vec<Mount>,
     /// Pull a registry's images from a mirror first. Repeatable
-    #[arg(long, value_name = "REGISTRY=URL", value_parser = pair)]
+    #[arg(long, value_name = "REGISTRY=URL", value_parser = parse_key_value)]
     pub registry_mirror: Vec<(String, String)>,
     /// Read registry credentials from a Docker config.json or Podman auth.json
     #[arg(long, value_name = "FILE")]
@@ -55,7 +55,7 @@ pub struct UpArgs {
     #[arg(long, value_name = "HOSTS")]
     pub no_proxy: Option<String>,
     /// Pass a flag to a component, for example kubelet=--max-pods=200. Repeatable
-    #[arg(long, value_name = "COMPONENT=FLAG", value_parser = pair)]
+    #[arg(long, value_name = "COMPONENT=FLAG", value_parser = parse_key_value)]
     pub extra_arg: Vec<(String, String)>,
     /// The /24 for node and load balancer addresses [default: 172.30.0.0/24, or another that is free]
     #[arg(long, value_name = "CIDR")]
@@ -91,13 +91,13 @@ pub struct UpArgs {
     pub kubernetes_version: Option<Version>,
 }
 
-pub(super) fn pair(text: &str) -> Result<(String, String), &'static str> {
+pub(super) fn parse_key_value(text: &str) -> Result<(String, String), &'static str> {
     text.split_once('=').map(|(key, value)| (key.to_owned(), value.to_owned())).ok_or("expected two parts joined by =")
 }
 
 impl UpArgs {
     /// Applies the flags to the configuration file or, without one, to `saved`. A repeatable flag replaces its list.
-    pub fn resolve(&self, saved: Option<Config>) -> anyhow::Result<Config> {
+    pub fn resolve_config(&self, saved: Option<Config>) -> anyhow::Result<Config> {
         let path = self.config.clone().or_else(|| Self::default_file().filter(|_| saved.is_none()));
         let file = path.as_deref().map(File::read).transpose()?;
         self.apply(file.map(|file| file.config).or(saved).unwrap_or_default())
@@ -109,8 +109,8 @@ impl UpArgs {
     }
 
     /// Returns the settings that are saved beside the cluster's record, and not in its [`Config`].
-    pub(crate) fn switches(&self) -> Requested {
-        Requested {
+    pub(crate) fn requested_switches(&self) -> RequestedSwitches {
+        RequestedSwitches {
             no_proxy: self.disable.as_ref().map(|list| list.contains(&BuiltIn::Proxy)),
             dns_pods: self.dns_pods,
             ingress: self.ingress,
@@ -145,10 +145,10 @@ impl UpArgs {
             mount.source = std::path::absolute(&mount.source)?;
         }
         for (component, _) in &flags.extra_arg {
-            config.extra_args.insert(component.clone(), values(&flags.extra_arg, component));
+            config.extra_args.insert(component.clone(), values_for_key(&flags.extra_arg, component));
         }
         for (host, _) in &flags.registry_mirror {
-            config.registries.entry(host.clone()).or_default().mirrors = values(&flags.registry_mirror, host);
+            config.registries.entry(host.clone()).or_default().mirrors = values_for_key(&flags.registry_mirror, host);
         }
         for host in flags.insecure_registry {
             config.registries.entry(host).or_default().insecure = true;
@@ -162,7 +162,7 @@ impl UpArgs {
     }
 }
 
-fn values(pairs: &[(String, String)], key: &str) -> Vec<String> {
+fn values_for_key(pairs: &[(String, String)], key: &str) -> Vec<String> {
     pairs.iter().filter(|(other, _)| other == key).map(|(_, value)| value.clone()).collect()
 }
 
@@ -183,8 +183,8 @@ mod tests {
             let args = UpArgs::from_arg_matches(&matches)?;
             let saved = Config { disable: [BuiltIn::Metrics].into(), ..Config::default() };
             assert_eq!(
-                (args.apply(saved)?.disable, args.switches()),
-                (disable, Requested { no_proxy, dns_pods, ..Requested::default() }),
+                (args.apply(saved)?.disable, args.requested_switches()),
+                (disable, RequestedSwitches { no_proxy, dns_pods, ..RequestedSwitches::default() }),
                 "{line}"
             );
         }

@@ -18,13 +18,13 @@ use ipnet::IpNet;
 
 use self::schema::{Cluster, Networking, Node, PortMapping, Role};
 use self::translation::{CheckFlag, Translation};
-use super::node_settings::PerNode;
+use super::node_settings::NodeOverrides;
 use super::{BuiltIn, File, Mount, Port, Protocol};
 use crate::topology::{MAX_NODES, SERVICE_CIDR};
 
 pub const API_VERSION: &str = "kind.x-k8s.io/v1alpha4";
-const CONTROL_PLANE: &str = "node-role.kubernetes.io/control-plane";
-const NO_JSON_PATCHES: &str = "JSON patches are not supported; use a merge patch";
+const CONTROL_PLANE_LABEL: &str = "node-role.kubernetes.io/control-plane";
+const JSON_PATCH_WARNING: &str = "JSON patches are not supported; use a merge patch";
 
 /// Translates a config. As in kind, host paths are relative to `working_dir`.
 pub fn translate(mut cluster: Cluster, working_dir: &Path, check_flag: CheckFlag) -> anyhow::Result<File> {
@@ -42,9 +42,9 @@ pub fn translate(mut cluster: Cluster, working_dir: &Path, check_flag: CheckFlag
     }
     out.file.name = cluster.name.take().filter(|name| !name.is_empty());
     out.file.config.nodes = Some(cluster.nodes.len().try_into()?);
-    networking(&mut out, cluster.networking.take().unwrap_or_default())?;
+    translate_networking(&mut out, cluster.networking.take().unwrap_or_default())?;
     for (name, value) in &cluster.feature_gates {
-        out.gate(&format!("featureGates.{name}"), &translation::GATED, &format!("{name}={value}"));
+        out.add_feature_gate(&format!("featureGates.{name}"), &translation::GATED, &format!("{name}={value}"));
     }
     for (name, value) in &cluster.runtime_config {
         out.runtime_config(&format!("runtimeConfig.{name}"), &format!("{name}={value}"));
@@ -53,14 +53,14 @@ pub fn translate(mut cluster: Cluster, working_dir: &Path, check_flag: CheckFlag
         node(&mut out, &cluster, index, index == first, working_dir)?;
     }
     for (index, patch) in cluster.containerd_config_patches.iter().enumerate() {
-        containerd::apply(&mut out, &format!("containerdConfigPatches[{index}]"), patch)?;
+        containerd::translate_patch(&mut out, &format!("containerdConfigPatches[{index}]"), patch)?;
     }
-    out.ignore_if(!cluster.kubeadm_json_patches.is_empty(), "kubeadmConfigPatchesJSON6902", NO_JSON_PATCHES);
-    out.ignore_if(!cluster.containerd_json_patches.is_empty(), "containerdConfigPatchesJSON6902", NO_JSON_PATCHES);
+    out.ignore_if(!cluster.kubeadm_json_patches.is_empty(), "kubeadmConfigPatchesJSON6902", JSON_PATCH_WARNING);
+    out.ignore_if(!cluster.containerd_json_patches.is_empty(), "containerdConfigPatchesJSON6902", JSON_PATCH_WARNING);
     Ok(out.file)
 }
 
-fn networking(out: &mut Translation, given: Networking) -> anyhow::Result<()> {
+fn translate_networking(out: &mut Translation, given: Networking) -> anyhow::Result<()> {
     match given.ip_family.as_deref().unwrap_or_default() {
         "" | "ipv4" => {}
         family @ ("dual" | "ipv6") => {
@@ -90,12 +90,12 @@ fn networking(out: &mut Translation, given: Networking) -> anyhow::Result<()> {
 fn node(out: &mut Translation, cluster: &Cluster, index: usize, is_first: bool, dir: &Path) -> anyhow::Result<()> {
     let (given, at, name) = (&cluster.nodes[index], format!("nodes[{index}]"), format!("node-{}", index + 1));
     let labels = given.labels.iter().map(|(key, value)| (key.clone(), value.clone().unwrap_or_default())).collect();
-    let mut node = PerNode { labels, ..PerNode::default() };
+    let mut node = NodeOverrides { labels, ..NodeOverrides::default() };
     if given.role == Role::ControlPlane {
         out.ignore_if(!is_first, &format!("{at}.role"), "the cluster has one API server, which runs on the host");
-        node.labels.insert(CONTROL_PLANE.to_owned(), String::new());
+        node.labels.insert(CONTROL_PLANE_LABEL.to_owned(), String::new());
         if cluster.nodes.len() > 1 {
-            node.kubelet_args.push(format!("--register-with-taints={CONTROL_PLANE}:NoSchedule"));
+            node.kubelet_args.push(format!("--register-with-taints={CONTROL_PLANE_LABEL}:NoSchedule"));
         }
     }
     let version = given.image.as_deref().and_then(image_version);
@@ -106,10 +106,10 @@ fn node(out: &mut Translation, cluster: &Cluster, index: usize, is_first: bool, 
     };
     out.ignore_if(given.image.is_some(), &format!("{at}.image"), reason);
     let json_patches = format!("{at}.kubeadmConfigPatchesJSON6902");
-    out.ignore_if(!given.kubeadm_json_patches.is_empty(), &json_patches, NO_JSON_PATCHES);
+    out.ignore_if(!given.kubeadm_json_patches.is_empty(), &json_patches, JSON_PATCH_WARNING);
     for (index, mapping) in given.extra_port_mappings.iter().enumerate() {
         let path = format!("{at}.extraPortMappings[{index}]");
-        port(out, &path, mapping, &name).context(path)?;
+        translate_port(out, &path, mapping, &name).context(path)?;
     }
     for (index, given) in given.extra_mounts.iter().enumerate() {
         node.mounts.extend(mount(out, &format!("{at}.extraMounts[{index}]"), given, dir)?);
@@ -131,7 +131,7 @@ fn image_version(image: &str) -> Option<Version> {
     image.split('@').next()?.rsplit_once(':')?.1.parse().ok()
 }
 
-fn port(out: &mut Translation, path: &str, given: &PortMapping, node: &str) -> anyhow::Result<()> {
+fn translate_port(out: &mut Translation, path: &str, given: &PortMapping, node: &str) -> anyhow::Result<()> {
     ensure!(given.container_port > 0, "containerPort must be 1 to 65535");
     let address = given.listen_address.as_deref().filter(|address| !address.is_empty()).unwrap_or("0.0.0.0");
     let address: IpAddr = address.parse().ok().context("listenAddress must be an IP address")?;

@@ -15,7 +15,7 @@ use super::Mount;
 /// The additions to the cluster's settings on one node.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
-pub struct PerNode {
+pub struct NodeOverrides {
     pub labels: BTreeMap<String, String>,
     pub mounts: Vec<Mount>,
     pub kubelet_args: Vec<String>,
@@ -24,7 +24,7 @@ pub struct PerNode {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
 pub struct NodeSettings {
-    pub nodes: BTreeMap<String, PerNode>,
+    pub nodes: BTreeMap<String, NodeOverrides>,
     /// The fields that replace those of every node's generated KubeletConfiguration.
     pub kubelet_config: Map<String, Value>,
 }
@@ -37,13 +37,13 @@ impl NodeSettings {
         let Some(text) = files::read(&path)? else { return Ok(Self::default()) };
         let mut settings: Self = serde_json::from_str(&text)
             .with_context(|| format!("{} is corrupt; delete it, and pass --config to `up` again", path.display()))?;
-        migrate_settings::kubelet(&mut settings.kubelet_config);
+        migrate_settings::migrate_kubelet_config(&mut settings.kubelet_config);
         settings.nodes.values_mut().for_each(|node| migrate_settings::arguments("kubelet", &mut node.kubelet_args));
         Ok(settings)
     }
 
     /// Reads the settings of one node.
-    pub fn of(dir: &Path, node: &str) -> anyhow::Result<PerNode> {
+    pub fn of(dir: &Path, node: &str) -> anyhow::Result<NodeOverrides> {
         Ok(Self::load(dir)?.nodes.remove(node).unwrap_or_default())
     }
 

@@ -31,7 +31,7 @@ pub fn start(cluster: &Cluster, listeners: Vec<TcpListener>) -> anyhow::Result<(
     for listener in listeners {
         listener.set_nonblocking(true)?;
         let _context = runtime.enter();
-        runtime.spawn(forward::tcp(tokio::net::TcpListener::from_std(listener)?, target));
+        runtime.spawn(forward::forward_tcp(tokio::net::TcpListener::from_std(listener)?, target));
     }
     std::thread::spawn(move || runtime.block_on(std::future::pending::<()>()));
     container_nat::start(cluster)

@@ -16,7 +16,7 @@ const CRITICAL_PRIORITY: i32 = 2_000_000_000;
 
 /// Critical pods, such as DNS servers and CSI drivers, stop after the pods that may need them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Phase {
+pub enum ShutdownPhase {
     Regular,
     Critical,
 }
@@ -27,7 +27,7 @@ pub struct PodStop {
     /// `NAMESPACE/NAME`.
     pub name: String,
     pub sandbox_id: String,
-    pub phase: Phase,
+    pub phase: ShutdownPhase,
     pub grace: Duration,
     minimum_seconds: i64,
     /// Each group is signalled when those before it have exited: the main containers, then the sidecars in reverse.
@@ -53,15 +53,15 @@ impl PodStop {
 ///
 /// A container's annotations describe it if its pod is not in `api_pods`. Those of older kubelets lack the sidecar
 /// index and the priority.
-pub fn pods(running: &[cri::v1::Container], api_pods: &[Pod], grace_seconds: Option<u32>) -> Vec<PodStop> {
+pub fn plan_pod_stops(running: &[cri::v1::Container], api_pods: &[Pod], grace_seconds: Option<u32>) -> Vec<PodStop> {
     let mut by_sandbox = BTreeMap::<_, Vec<_>>::new();
     for container in running {
         by_sandbox.entry(&container.pod_sandbox_id).or_default().push(container);
     }
-    by_sandbox.values().map(|containers| pod(containers, api_pods, grace_seconds)).collect()
+    by_sandbox.values().map(|containers| plan_pod_stop(containers, api_pods, grace_seconds)).collect()
 }
 
-fn pod(containers: &[&cri::v1::Container], api_pods: &[Pod], grace_seconds: Option<u32>) -> PodStop {
+fn plan_pod_stop(containers: &[&cri::v1::Container], api_pods: &[Pod], grace_seconds: Option<u32>) -> PodStop {
     let first = containers[0];
     let pod = api_pods.iter().find(|pod| spec::uid(pod) == label(first, labels::POD_UID));
     let own_grace = pod.map(spec::grace_period).or_else(|| annotation(first, labels::POD_TERMINATION_GRACE_PERIOD));
@@ -82,7 +82,7 @@ fn pod(containers: &[&cri::v1::Container], api_pods: &[Pod], grace_seconds: Opti
     PodStop {
         name: format!("{}/{}", label(first, labels::POD_NAMESPACE), label(first, labels::POD_NAME)),
         sandbox_id: first.pod_sandbox_id.clone(),
-        phase: if priority >= Some(CRITICAL_PRIORITY) { Phase::Critical } else { Phase::Regular },
+        phase: if priority >= Some(CRITICAL_PRIORITY) { ShutdownPhase::Critical } else { ShutdownPhase::Regular },
         grace,
         minimum_seconds: if grace_seconds == Some(0) { 0 } else { MINIMUM_GRACE_SECONDS },
         groups: groups.into_values().collect(),
@@ -132,10 +132,10 @@ mod tests {
             container("y", &[(labels::SIDECAR_INDEX, "1")]),
             container("b", &[]),
         ];
-        for pod in [pods(&bare, &api_pods, None).remove(0), pods(&annotated, &[], None).remove(0)] {
+        for pod in [plan_pod_stops(&bare, &api_pods, None).remove(0), plan_pod_stops(&annotated, &[], None).remove(0)] {
             let order = pod.groups.iter().map(|group| String::from_iter(group.iter().map(|it| it.id.as_str())));
             assert_eq!(Vec::from_iter(order), ["ab", "y", "x"]);
-            assert_eq!((pod.phase, pod.grace.as_secs()), (Phase::Critical, 70));
+            assert_eq!((pod.phase, pod.grace.as_secs()), (ShutdownPhase::Critical, 70));
         }
     }
 
@@ -152,7 +152,7 @@ mod tests {
             ("invalid", None, 25, true),
         ] {
             let annotations = [(labels::POD_TERMINATION_GRACE_PERIOD, own), (labels::PRE_STOP_HANDLER, "{}")];
-            let pod = pods(&[container("a", &annotations)], &[], flag).remove(0);
+            let pod = plan_pod_stops(&[container("a", &annotations)], &[], flag).remove(0);
             let found = (pod.seconds_left(Duration::from_secs(5)), pod.groups[0][0].pre_stop.is_some());
             assert_eq!(found, (left, has_hook), "{own} {flag:?}");
         }

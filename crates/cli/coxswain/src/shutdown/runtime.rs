@@ -11,7 +11,7 @@ use kubelet_common::events::Events;
 use tokio::sync::watch;
 use tokio::time::{Instant, timeout, timeout_at};
 
-use super::plan::{self, ContainerStop, Phase, PodStop};
+use super::plan::{self, ContainerStop, PodStop, ShutdownPhase};
 use crate::cluster::Node;
 use crate::steps::Progress;
 
@@ -39,14 +39,14 @@ kubelet_common::provide! {
 pub fn stop_pods(
     node: &Node,
     api_pods: &[Pod],
-    phase: Phase,
+    phase: ShutdownPhase,
     grace_seconds: Option<u32>,
     progress: &Progress,
 ) -> anyhow::Result<()> {
     tokio::runtime::Builder::new_current_thread().enable_all().build()?.block_on(async {
-        let cri = cri::Client::new(&format!("unix://{}", node.socket().display()))?;
+        let cri = cri::Client::new(&format!("unix://{}", node.containerd_socket().display()))?;
         let runtime = Runtime { cri, events: Events::new(None), node, progress };
-        let pods = plan::pods(&runtime.running().await?, api_pods, grace_seconds);
+        let pods = plan::plan_pod_stops(&runtime.running_containers().await?, api_pods, grace_seconds);
         join_all(pods.iter().filter(|pod| pod.phase <= phase).map(|pod| runtime.stop_pod(pod)))
             .await
             .into_iter()
@@ -56,7 +56,7 @@ pub fn stop_pods(
 
 impl Runtime<'_> {
     /// Lists the containers that may be running. Retries while containerd is starting.
-    async fn running(&self) -> anyhow::Result<Vec<cri::v1::Container>> {
+    async fn running_containers(&self) -> anyhow::Result<Vec<cri::v1::Container>> {
         let deadline = Instant::now() + LIST_DEADLINE;
         loop {
             let listed = timeout_at(deadline, self.cri.list_containers(ListContainersRequest::default())).await;

@@ -11,7 +11,7 @@ use crate::cluster::{Cluster, FORMAT_VERSION, Store};
 use crate::config::BuiltIn;
 use crate::node_config;
 use crate::ports::Ports;
-use crate::switches::Switches;
+use crate::switches::AddonSwitches;
 
 const GOLDEN: &str = "testdata/units.txt";
 
@@ -22,7 +22,7 @@ fn clusters(root: &Path) -> anyhow::Result<Vec<(&'static str, Cluster)>> {
         cluster.settings.disable.insert(built_in);
         cluster
     };
-    Switches { load_balancer: true, ..Switches::default() }.save(&base.dir)?;
+    AddonSwitches { load_balancer: true, ..AddonSwitches::default() }.save(&base.dir)?;
     let ports = Ports { apiserver: 1, controller_manager: 2, scheduler: 3, store: vec![[4, 5, 6]] };
     let odd_dir = root.join(OsStr::from_bytes(b"a b'\xff"));
     Ok(vec![
@@ -46,7 +46,7 @@ fn settings(cluster: &Cluster) -> anyhow::Result<Vec<(String, String)>> {
     for node in cluster.nodes() {
         node_config::write(cluster, &node)?;
         let config: serde_json::Value = daemon::config::yaml(&std::fs::read_to_string(node.dir.join("kubelet.yaml"))?)?;
-        all.push((node.unit("kubelet.yaml"), format!("{config:#}\n")));
+        all.push((node.unit_name("kubelet.yaml"), format!("{config:#}\n")));
     }
     Ok(all)
 }

@@ -5,14 +5,14 @@ use jiff::{SignedDuration, Timestamp};
 use rand::rngs::StdRng;
 use rand::{RngExt as _, SeedableRng as _};
 
-use super::{Observed, Rollout, decide};
-use crate::order::{Action, Order};
+use super::{ObservedHost, Rollout, advance_rollout};
+use crate::order::{Order, RolloutAction};
 use crate::report::Phase;
 
 const SEEDS: u64 = 200;
 /// A run has this many ticks with injected faults, followed by a period without faults.
 const FAULTY_TICKS: i64 = 200;
-const CALM_TICKS: i64 = 600;
+const FAULT_FREE_TICKS: i64 = 600;
 
 struct Host {
     name: String,
@@ -26,7 +26,7 @@ struct Host {
     unwritten: Option<(u64, Rollout)>,
 }
 
-struct World {
+struct SimulatedCluster {
     rng: StdRng,
     order: Order,
     rollout: Rollout,
@@ -37,13 +37,13 @@ struct World {
     has_lost_a_host: bool,
 }
 
-impl World {
+impl SimulatedCluster {
     fn new(seed: u64) -> Self {
         let mut rng = StdRng::seed_from_u64(seed);
         let mut order = crate::order::tests::order();
         (order.batch_size, order.host_timeout) = (rng.random_range(1..=3), SignedDuration::from_secs(20));
         if rng.random_bool(0.2) {
-            order.action = Action::Rollback { change: String::new() };
+            order.action = RolloutAction::Rollback { change: String::new() };
         }
         let (control_planes, workers): (usize, usize) = (rng.random_range(1..=5), rng.random_range(1..=8));
         let host = |index: usize| Host {
@@ -60,8 +60,8 @@ impl World {
         Self { rng, order, rollout: Rollout::default(), version: 0, hosts, failure_rate, has_lost_a_host: false }
     }
 
-    fn observe(&self) -> Vec<Observed> {
-        let observe = |host: &Host| Observed {
+    fn observe(&self) -> Vec<ObservedHost> {
+        let observe = |host: &Host| ObservedHost {
             name: host.name.clone(),
             is_control_plane: host.is_control_plane,
             phase: if host.reported.0 == self.order.sequence { host.reported.1 } else { Phase::Idle },
@@ -72,14 +72,14 @@ impl World {
     }
 
     /// Lets a host's agent or step make one transition.
-    fn advance(&mut self, index: usize) {
+    fn advance_host(&mut self, index: usize) {
         let (sequence, host) = (self.order.sequence, &self.hosts[index]);
         let next = match host.state {
             (own, Phase::Running) if self.rng.random_bool(self.failure_rate) => (own, Phase::Failed),
             (own, Phase::Running) => (own, Phase::Done),
             (own, _) if own < sequence => (sequence, Phase::Fetching),
             (_, Phase::Fetching) => (sequence, Phase::Waiting),
-            (_, Phase::Waiting) if self.rollout.allows(&host.name) => {
+            (_, Phase::Waiting) if self.rollout.may_start(&host.name) => {
                 let is_done = |other: &Host| !other.is_control_plane || other.state == (sequence, Phase::Done);
                 assert!(host.is_control_plane || self.hosts.iter().all(is_done), "a worker started too early");
                 (sequence, Phase::Running)
@@ -98,7 +98,7 @@ impl World {
             Some(_) => {}
             None => {
                 let observed = self.observe();
-                let next = decide(&self.order, &observed, &self.rollout, now);
+                let next = advance_rollout(&self.order, &observed, &self.rollout, now);
                 if observed.iter().any(|host| host.phase == Phase::Failed) {
                     assert!(next.stopped_by.is_some() && next.turns == self.rollout.turns, "a failure was ignored");
                 }
@@ -121,13 +121,13 @@ impl World {
                 0 => host.reported = host.state,
                 1 if host.is_control_plane => self.schedule(index, now),
                 1 => {}
-                _ => self.advance(index),
+                _ => self.advance_host(index),
             }
         }
     }
 
     /// A host that lost power during its step counts, because it resumes the step when it boots.
-    fn running(&self, is_control_plane: bool, since_sequence: u64) -> usize {
+    fn count_running(&self, is_control_plane: bool, since_sequence: u64) -> usize {
         let is_running = |host: &&Host| host.state.1 == Phase::Running && host.state.0 >= since_sequence;
         self.hosts.iter().filter(|host| host.is_control_plane == is_control_plane).filter(is_running).count()
     }
@@ -135,11 +135,11 @@ impl World {
 
 /// Returns whether the rollout was stopped by a failure.
 fn run(seed: u64) -> bool {
-    let mut world = World::new(seed);
+    let mut world = SimulatedCluster::new(seed);
     // Half of the runs lose the last worker for good.
     let (last, lost_at) = (world.hosts.len() - 1, world.rng.random_range(0..2 * FAULTY_TICKS));
     let is_one_lost = lost_at < FAULTY_TICKS;
-    for second in 0..FAULTY_TICKS + CALM_TICKS {
+    for second in 0..FAULTY_TICKS + FAULT_FREE_TICKS {
         for (index, host) in world.hosts.iter_mut().enumerate() {
             let flips = world.rng.random_bool(if host.is_on { 0.005 } else { 0.04 });
             let is_lost = is_one_lost && index == last && second >= lost_at;
@@ -150,9 +150,9 @@ fn run(seed: u64) -> bool {
             (world.rollout, world.version) = (Rollout::default(), world.version + 1);
         }
         world.tick(second);
-        assert!(world.running(true, 0) <= 1, "seed {seed}: two control planes at once");
+        assert!(world.count_running(true, 0) <= 1, "seed {seed}: two control planes at once");
         let most = world.order.batch_size + usize::from(world.has_lost_a_host);
-        assert!(world.running(false, world.order.sequence) <= most, "seed {seed}: too many workers at once");
+        assert!(world.count_running(false, world.order.sequence) <= most, "seed {seed}: too many workers at once");
     }
     let reachable = &world.hosts[..last + usize::from(!is_one_lost)];
     let is_done = reachable.iter().all(|host| host.state == (world.order.sequence, Phase::Done));

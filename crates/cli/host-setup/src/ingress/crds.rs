@@ -17,9 +17,9 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The plural name of a CRD, and the SHA-256 of its file.
-type Pin = (&'static str, &'static str);
+type PinnedCrd = (&'static str, &'static str);
 
-const PINS: [Pin; 8] = [
+const PINNED_CRDS: [PinnedCrd; 8] = [
     ("backendtlspolicies", "9b8818172153d72f9c84032db0be0a4a657277d13f5bbc22226ad9481ff57971"),
     ("gatewayclasses", "234ad4b2757ee1b3596a4187bb98df071c5bbdd9e1806f692f2dbf8387e6bef4"),
     ("gateways", "7416e8300eb4d8c0a71a23445609075bbacbe8bc80104584b019cfe1ebe77c31"),
@@ -31,14 +31,14 @@ const PINS: [Pin; 8] = [
 ];
 
 /// Lists the CRDs that the cluster lacks. Existing ones are never changed: other controllers may need their version.
-pub fn missing(api: &Api) -> anyhow::Result<Vec<Pin>> {
+pub fn missing_crds(api: &Api) -> anyhow::Result<Vec<PinnedCrd>> {
     let if_missing =
-        |pin: Pin| api.find(&format!("{CRDS}/{}.{GROUP}", pin.0)).map(|live| live.is_none().then_some(pin));
-    PINS.into_iter().map(if_missing).filter_map(Result::transpose).collect()
+        |pin: PinnedCrd| api.find(&format!("{CRDS}/{}.{GROUP}", pin.0)).map(|live| live.is_none().then_some(pin));
+    PINNED_CRDS.into_iter().map(if_missing).filter_map(Result::transpose).collect()
 }
 
 /// Reads the CRDs from `$COXSWAIN_GATEWAY_API_DIR`, or else from `cache`, into which missing files are downloaded.
-pub fn load(pins: &[Pin], cache: &Path) -> anyhow::Result<Vec<Value>> {
+pub fn load(pins: &[PinnedCrd], cache: &Path) -> anyhow::Result<Vec<Value>> {
     let offline = std::env::var_os("COXSWAIN_GATEWAY_API_DIR").filter(|dir| !dir.is_empty()).map(PathBuf::from);
     let (dir, source) = (offline.as_deref().unwrap_or(cache), offline.is_none().then_some(SOURCE));
     pins.iter().map(|pin| load_one(*pin, dir, source)).collect::<anyhow::Result<_>>().with_context(|| {
@@ -46,19 +46,19 @@ pub fn load(pins: &[Pin], cache: &Path) -> anyhow::Result<Vec<Value>> {
     })
 }
 
-fn load_one((plural, checksum): Pin, dir: &Path, source: Option<&str>) -> anyhow::Result<Value> {
+fn load_one((plural, checksum): PinnedCrd, dir: &Path, source: Option<&str>) -> anyhow::Result<Value> {
     let name = format!("{GROUP}_{plural}.yaml");
     let path = dir.join(&name);
     if let Some(url) = source.filter(|_| !path.exists()).map(|source| format!("{source}/{name}")) {
-        let text = download(&url).and_then(|text| verified(&text, checksum));
-        files::write(&path, &text.with_context(|| format!("failed to download {url}"))?, files::PUBLIC)?;
+        let text = download(&url).and_then(|text| verify_checksum(&text, checksum));
+        files::write(&path, &text.with_context(|| format!("failed to download {url}"))?, files::PUBLIC_MODE)?;
     }
-    let text = verified(&files::text(&path)?, checksum).with_context(|| path.display().to_string())?;
+    let text = verify_checksum(&files::text(&path)?, checksum).with_context(|| path.display().to_string())?;
     Ok(daemon::config::yaml(&text)?)
 }
 
 /// Returns the text with LF line endings, if it then has the checksum.
-fn verified(text: &str, checksum: &str) -> anyhow::Result<String> {
+fn verify_checksum(text: &str, checksum: &str) -> anyhow::Result<String> {
     let text = text.replace("\r\n", "\n");
     let found = hex::encode(ring::digest::digest(&ring::digest::SHA256, text.as_bytes()));
     ensure!(found == checksum, "the file does not match its pinned checksum");
@@ -97,7 +97,7 @@ mod tests {
 
     use super::*;
 
-    const PIN: Pin = ("tests", "37b128c59f1f5097f73f82691cb519f1f568667faab5ced1b4ab979d36837eae");
+    const PIN: PinnedCrd = ("tests", "37b128c59f1f5097f73f82691cb519f1f568667faab5ced1b4ab979d36837eae");
 
     #[test]
     fn only_a_download_with_the_pinned_checksum_is_cached() -> anyhow::Result<()> {

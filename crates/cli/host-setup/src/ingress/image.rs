@@ -7,12 +7,12 @@ pub const IMAGE: &str = "docker.io/library/traefik:v3.7.20";
 /// The value that removes the image setting.
 pub const DEFAULT_IMAGE: &str = "default";
 /// Records the image that we set last, which distinguishes it from one that the administrator has set.
-pub const APPLIED: &str = "addons.coxswain.io/applied-image";
+pub const APPLIED_IMAGE_ANNOTATION: &str = "addons.coxswain.io/applied-image";
 /// The pinned image of the releases that did not record it.
-const UNRECORDED: &str = "docker.io/library/traefik:v3.7.1";
+const LEGACY_PINNED_IMAGE: &str = "docker.io/library/traefik:v3.7.1";
 
 #[derive(Debug, PartialEq)]
-pub(crate) struct Choice {
+pub(crate) struct ImageChoice {
     pub image: String,
     /// The value of [`APPLIED_IMAGE_ANNOTATION`].
     pub applied: String,
@@ -27,19 +27,19 @@ pub fn parse_image(text: &str) -> Result<String, String> {
     is_valid.then(|| text.to_owned()).ok_or_else(|| format!("must be {DEFAULT_IMAGE} or an image, such as {IMAGE}"))
 }
 
-pub fn of(daemon_set: &Value) -> Option<&str> {
+pub fn current_image(daemon_set: &Value) -> Option<&str> {
     daemon_set["spec"]["template"]["spec"]["containers"][0]["image"].as_str()
 }
 
 /// With `keeps_live`, the running image is not replaced by a newer pinned one. A configured image always applies.
-pub fn choose(configured: Option<&str>, live: Option<&Value>, keeps_live: bool) -> Choice {
-    let ours = |image: &str| Choice { image: image.to_owned(), applied: image.to_owned(), warning: None };
-    let (running, applied) = match (configured, live.and_then(|live| Some((of(live)?, live)))) {
+pub fn choose(configured: Option<&str>, live: Option<&Value>, keeps_live: bool) -> ImageChoice {
+    let ours = |image: &str| ImageChoice { image: image.to_owned(), applied: image.to_owned(), warning: None };
+    let (running, applied) = match (configured, live.and_then(|live| Some((current_image(live)?, live)))) {
         (Some(image), _) => return ours(image),
         (None, None | Some((IMAGE, _))) => return ours(IMAGE),
-        (None, Some((running, live))) => (running, live["metadata"]["annotations"][APPLIED].as_str()),
+        (None, Some((running, live))) => (running, live["metadata"]["annotations"][APPLIED_IMAGE_ANNOTATION].as_str()),
     };
-    if running != applied.unwrap_or(UNRECORDED) {
+    if running != applied.unwrap_or(LEGACY_PINNED_IMAGE) {
         let is_older = version(running).is_some_and(|own| Some(own) < version(IMAGE));
         let warning = is_older.then(|| {
             format!(
@@ -47,7 +47,7 @@ pub fn choose(configured: Option<&str>, live: Option<&Value>, keeps_live: bool) 
                  kubectl -n kube-system set image daemonset/coxswain-traefik traefik={IMAGE}"
             )
         });
-        return Choice { image: running.to_owned(), applied: IMAGE.to_owned(), warning };
+        return ImageChoice { image: running.to_owned(), applied: IMAGE.to_owned(), warning };
     }
     ours(if keeps_live { running } else { IMAGE })
 }
@@ -67,7 +67,7 @@ mod tests {
 
     fn daemon_set(image: &str, applied: Option<&str>) -> Value {
         let template = json!({"spec": {"containers": [{"image": image}]}});
-        json!({"metadata": {"annotations": {APPLIED: applied}}, "spec": {"template": template}})
+        json!({"metadata": {"annotations": {APPLIED_IMAGE_ANNOTATION: applied}}, "spec": {"template": template}})
     }
 
     #[test]
@@ -79,8 +79,8 @@ mod tests {
     fn an_upgrade_replaces_only_an_image_that_we_chose() {
         let (newer, older, mirrored) = ("traefik:v3.9.0", "a.test:5000/traefik:v3.7.9", "a.test/traefik@sha256:0");
         for (configured, live, applied, keeps_live, expected, warns) in [
-            (None, UNRECORDED, None, false, IMAGE, false),
-            (None, UNRECORDED, None, true, UNRECORDED, false),
+            (None, LEGACY_PINNED_IMAGE, None, false, IMAGE, false),
+            (None, LEGACY_PINNED_IMAGE, None, true, LEGACY_PINNED_IMAGE, false),
             (None, newer, None, false, newer, false),
             (None, older, Some(IMAGE), false, older, true),
             (None, mirrored, Some(IMAGE), false, mirrored, false),

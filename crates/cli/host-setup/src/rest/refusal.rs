@@ -8,7 +8,7 @@ use serde_json::json;
 use super::Api;
 
 /// The API server reports a refusal with any status code, so only the message identifies it.
-const MARKERS: [&str; 7] = [
+const ADMISSION_ERROR_PATTERNS: [&str; 7] = [
     "failed calling webhook",
     "admission webhook",
     "denied request",
@@ -28,12 +28,12 @@ const PROBE_TIMEOUT: Duration = Duration::from_secs(35);
 pub struct Refused(pub(super) String);
 
 impl Refused {
-    pub(super) fn is_message(message: &str) -> bool {
-        MARKERS.iter().any(|marker| message.contains(marker))
+    pub(super) fn is_refusal_message(message: &str) -> bool {
+        ADMISSION_ERROR_PATTERNS.iter().any(|marker| message.contains(marker))
     }
 
     /// Separates a refusal from other errors. `Ok(None)` means that the work is done.
-    pub fn catch(result: anyhow::Result<()>) -> anyhow::Result<Option<Self>> {
+    pub fn from_result(result: anyhow::Result<()>) -> anyhow::Result<Option<Self>> {
         result.map(|()| None).or_else(|error| error.downcast().map(Some))
     }
 
@@ -42,7 +42,7 @@ impl Refused {
     pub fn try_all(writes: impl IntoIterator<Item = anyhow::Result<()>>) -> anyhow::Result<()> {
         let mut first = None;
         for result in writes {
-            first = first.or(Self::catch(result)?);
+            first = first.or(Self::from_result(result)?);
         }
         first.map_or(Ok(()), |refused| Err(refused.into()))
     }
@@ -50,11 +50,11 @@ impl Refused {
 
 /// Checks at intervals whether admission refuses a kubelet's writes, while a command waits for its Node to be Ready.
 #[derive(Debug)]
-pub struct NodeProbe {
+pub struct NodeAdmissionProbe {
     last: Instant,
 }
 
-impl NodeProbe {
+impl NodeAdmissionProbe {
     /// Call this when the wait begins.
     pub fn start() -> Self {
         Self { last: Instant::now() }
@@ -65,14 +65,14 @@ impl NodeProbe {
         if self.last.elapsed() < PROBE_INTERVAL {
             return None;
         }
-        let refused = connect().ok().and_then(|api| of_kubelet(api, node));
+        let refused = connect().ok().and_then(|api| probe_kubelet_writes(api, node));
         self.last = Instant::now();
         refused
     }
 }
 
 /// Makes dry runs of the kubelet's writes to its Node and Lease, and returns the first refusal.
-pub fn of_kubelet(api: Api, node: &str) -> Option<Refused> {
+pub fn probe_kubelet_writes(api: Api, node: &str) -> Option<Refused> {
     let api = api.with_write_limit(PROBE_TIMEOUT);
     let lists = [("/api/v1/nodes", "/status"), ("/apis/coordination.k8s.io/v1/namespaces/kube-node-lease/leases", "")];
     lists.into_iter().find_map(|(list, subresource)| {
@@ -100,7 +100,7 @@ mod tests {
             (r#"services "a" is forbidden: User "u" cannot patch resource "services""#, false),
             ("etcdserver: leader changed", false),
         ] {
-            assert_eq!(Refused::is_message(message), is_refusal, "{message}");
+            assert_eq!(Refused::is_refusal_message(message), is_refusal, "{message}");
         }
     }
 

@@ -8,9 +8,9 @@ use std::time::{Duration, Instant};
 
 use anyhow::{bail, ensure};
 use local_volumes::format_bytes;
-use local_volumes::moves::{Progress, Space};
+use local_volumes::moves::{Progress, VolumeSpace};
 
-use super::kubelets::{Endpoint, Kubelets};
+use super::kubelets::{CopyEndpoint, Kubelets};
 use super::objects::{print_progress, step_finished};
 use super::state::Job;
 
@@ -23,16 +23,16 @@ const ATTEMPTS: usize = 3;
 const LOG_INTERVAL: Duration = Duration::from_secs(10);
 
 /// Creates the target, and checks that the data fits.
-pub fn prepare(kubelets: &Kubelets, job: &Job<'_>) -> anyhow::Result<()> {
-    measure(kubelets, job).map(|_| step_finished("prepare"))
+pub fn prepare_target(kubelets: &Kubelets, job: &Job<'_>) -> anyhow::Result<()> {
+    measure_source(kubelets, job).map(|_| step_finished("prepare"))
 }
 
 /// Returns the size of the source's data, if the target has room for it.
-fn measure(kubelets: &Kubelets, job: &Job<'_>) -> anyhow::Result<u64> {
-    let source: Space = kubelets.call(job.source_node(), job.source_name(), "prepare")?;
-    let target: Space = kubelets.call(&job.state.node, &job.state.target, "prepare")?;
+fn measure_source(kubelets: &Kubelets, job: &Job<'_>) -> anyhow::Result<u64> {
+    let source: VolumeSpace = kubelets.call(job.source_node(), job.source_name(), "prepare")?;
+    let target: VolumeSpace = kubelets.call(&job.state.node, &job.state.target, "prepare")?;
     let room = target.used_bytes.saturating_add(target.free_bytes);
-    let is_limited = job.target.as_ref().is_some_and(local_volumes::limited::is_limited);
+    let is_limited = job.target.as_ref().is_some_and(local_volumes::limited::is_size_limited);
     let advice = if is_limited { "; pass a larger --size" } else { "" };
     ensure!(
         source.used_bytes <= room,
@@ -69,13 +69,13 @@ fn pass(kubelets: &Kubelets, job: &Job<'_>, kind: &str, list: &[u8], total: Opti
             print_progress(&line);
         }
     };
-    let source = Endpoint {
+    let source = CopyEndpoint {
         node: job.source_node(),
         volume: job.source_name(),
         operation: format!("send?run={}", job.state.run),
     };
     let target =
-        Endpoint { node: &job.state.node, volume: &job.state.target, operation: format!("receive?pass={kind}") };
+        CopyEndpoint { node: &job.state.node, volume: &job.state.target, operation: format!("receive?pass={kind}") };
     let result = kubelets.copy(&source, &target, list, show);
     if is_terminal {
         let _ = write!(std::io::stderr(), "\r\x1b[K");
@@ -98,8 +98,8 @@ fn check_exit_code(progress: Progress, tolerated: &[i32]) -> anyhow::Result<Prog
 }
 
 /// Copies the volume while its pods run. Returns whether all files that stay unchanged from now on are verified.
-pub fn online(kubelets: &Kubelets, job: &Job<'_>) -> anyhow::Result<bool> {
-    let (key, total) = (&job.key, measure(kubelets, job)?);
+pub fn copy_while_in_use(kubelets: &Kubelets, job: &Job<'_>) -> anyhow::Result<bool> {
+    let (key, total) = (&job.key, measure_source(kubelets, job)?);
     let run =
         |kind: &str, total: Option<u64>| check_exit_code(pass(kubelets, job, kind, &[], total)?, &[PARTIAL, VANISHED]);
     print_progress(&format!("{key}: copying {} from {} to {}", format_bytes(total), job.source_node(), job.state.node));

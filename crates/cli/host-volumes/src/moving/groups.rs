@@ -9,7 +9,7 @@ use serde_json::Value;
 use super::pods;
 
 /// The API path and resource of each kind of object that has a pod, and the pod's place in it.
-const SOURCES: [(&str, &str, &str); 4] = [
+const WORKLOAD_KINDS: [(&str, &str, &str); 4] = [
     ("api/v1", "pods", ""),
     ("apis/apps/v1", "deployments", "/spec/template"),
     ("apis/apps/v1", "statefulsets", "/spec/template"),
@@ -17,15 +17,15 @@ const SOURCES: [(&str, &str, &str); 4] = [
 ];
 
 /// Returns a PVC and those that pods use together with it, directly or through others. Stopped workloads count too.
-pub fn group_of(api: &Api, key: &str) -> anyhow::Result<BTreeSet<String>> {
+pub fn pvcs_sharing_pods(api: &Api, key: &str) -> anyhow::Result<BTreeSet<String>> {
     let (namespace, mut sets) = (key.split('/').next().unwrap_or_default(), Vec::new());
     let claims = api.list_paged(&format!("/api/v1/namespaces/{namespace}/persistentvolumeclaims"));
     let existing = claims.map(|claim| Ok(meta::name(&claim?).to_owned())).collect::<anyhow::Result<Vec<_>>>()?;
-    for (prefix, resource, place) in SOURCES {
+    for (prefix, resource, place) in WORKLOAD_KINDS {
         for object in api.list_paged(&format!("/{prefix}/namespaces/{namespace}/{resource}")) {
             let object = object?;
             if !pods::is_finished(&object) {
-                sets.extend(used_together(&object, place, &existing).into_iter().filter(|set| set.len() > 1));
+                sets.extend(pvc_names_per_pod(&object, place, &existing).into_iter().filter(|set| set.len() > 1));
             }
         }
     }
@@ -38,7 +38,7 @@ pub fn group_of(api: &Api, key: &str) -> anyhow::Result<BTreeSet<String>> {
 }
 
 /// Returns the PVC names of each pod of an object. A StatefulSet has a pod for every ordinal among the `existing` PVCs.
-fn used_together(object: &Value, place: &str, existing: &[String]) -> Vec<Vec<String>> {
+fn pvc_names_per_pod(object: &Value, place: &str, existing: &[String]) -> Vec<Vec<String>> {
     let named = Vec::from_iter(object.pointer(place).into_iter().flat_map(pods::claim_names).map(str::to_owned));
     let templates = each(&object["spec"]["volumeClaimTemplates"]);
     let prefixes = Vec::from_iter(templates.map(|it| format!("{}-{}-", meta::name(it), meta::name(object))));
@@ -62,7 +62,7 @@ mod tests {
             "spec": {"replicas": 0, "volumeClaimTemplates": templates, "template": pod}});
         let existing = ["data-db-3", "wal-db-3", "data-db-backup-0"].map(str::to_owned);
         let expected = [&["data-db-3", "wal-db-3", "shared"][..], &["shared"]];
-        assert_eq!(used_together(&set, "/spec/template", &existing), expected);
-        assert_eq!(used_together(&pod, "", &existing), [["shared"]]);
+        assert_eq!(pvc_names_per_pod(&set, "/spec/template", &existing), expected);
+        assert_eq!(pvc_names_per_pod(&pod, "", &existing), [["shared"]]);
     }
 }

@@ -23,7 +23,7 @@ const IDLE_TIMEOUT: Duration = Duration::from_secs(30);
 /// How often a kubelet's health is checked during a long operation.
 const PROBE_INTERVAL: Duration = Duration::from_secs(5);
 /// The messages of transient errors, and how long they are retried.
-const TRANSIENT: [&str; 3] = ["a pod still uses", "timed out accessing", "no relationship found"];
+const TRANSIENT_ERRORS: [&str; 3] = ["a pod still uses", "timed out accessing", "no relationship found"];
 const RETRY_TIMEOUT: Duration = Duration::from_secs(60);
 const RETRY_INTERVAL: Duration = Duration::from_millis(100);
 
@@ -34,7 +34,7 @@ pub struct Kubelets {
 }
 
 /// One side of a copy.
-pub struct Endpoint<'a> {
+pub struct CopyEndpoint<'a> {
     pub node: &'a str,
     pub volume: &'a str,
     pub operation: String,
@@ -42,7 +42,7 @@ pub struct Endpoint<'a> {
 
 impl Kubelets {
     pub fn new(api: &Api) -> anyhow::Result<Self> {
-        let (client, interrupted) = (api.upgradable()?, CancellationToken::new());
+        let (client, interrupted) = (api.upgradable_client()?, CancellationToken::new());
         let _within = RUNTIME.enter();
         // Under nohup, a hangup is ignored and must stay so.
         let hangup = std::io::IsTerminal::is_terminal(&std::io::stderr()).then(SignalKind::hangup);
@@ -70,7 +70,7 @@ impl Kubelets {
     /// Runs an operation, and returns its response unless that has no content.
     pub fn post(&self, node: &str, volume: &str, operation: &str) -> anyhow::Result<Option<Vec<u8>>> {
         self.block_on(async {
-            let response = self.send(&Endpoint { node, volume, operation: operation.to_owned() }, false).await?;
+            let response = self.send(&CopyEndpoint { node, volume, operation: operation.to_owned() }, false).await?;
             let has_content = response.status() != StatusCode::NO_CONTENT;
             Ok(has_content.then_some(timeout(IDLE_TIMEOUT, read(response)).await??))
         })
@@ -81,8 +81,8 @@ impl Kubelets {
         Ok(serde_json::from_slice(&self.post(node, volume, operation)?.unwrap_or_default())?)
     }
 
-    async fn send(&self, end: &Endpoint<'_>, upgrades: bool) -> anyhow::Result<Response<Body>> {
-        let (Endpoint { node, volume, operation }, began) = (end, Instant::now());
+    async fn send(&self, end: &CopyEndpoint<'_>, upgrades: bool) -> anyhow::Result<Response<Body>> {
+        let (CopyEndpoint { node, volume, operation }, began) = (end, Instant::now());
         loop {
             let mut request = Request::post(format!("/api/v1/nodes/{node}/proxy/{ROUTE}/{volume}/{operation}"));
             if upgrades {
@@ -90,7 +90,7 @@ impl Kubelets {
             }
             let response = tokio::select! {
                 response = self.client.send(request.body(Body::empty())?) => response?,
-                () = self.unreachable(node) => bail!("node {node} does not respond"),
+                () = self.wait_until_unreachable(node) => bail!("node {node} does not respond"),
             };
             let status = response.status();
             if status.is_success() || status == StatusCode::SWITCHING_PROTOCOLS {
@@ -100,14 +100,14 @@ impl Kubelets {
             let message =
                 serde_json::from_str::<Value>(&text).ok().and_then(|it| Some(it["message"].as_str()?.to_owned()));
             let message = message.unwrap_or(text).replace(char::is_control, " ");
-            let is_transient = TRANSIENT.iter().any(|part| message.contains(part));
+            let is_transient = TRANSIENT_ERRORS.iter().any(|part| message.contains(part));
             ensure!(is_transient && began.elapsed() < RETRY_TIMEOUT, "node {node}: {message}");
             sleep(RETRY_INTERVAL).await;
         }
     }
 
     /// Returns when a node stops answering. An operation on a large volume can take any time.
-    async fn unreachable(&self, node: &str) {
+    async fn wait_until_unreachable(&self, node: &str) {
         loop {
             sleep(PROBE_INTERVAL).await;
             let Ok(request) = Request::get(format!("/api/v1/nodes/{node}/proxy/healthz")).body(Body::empty()) else {
@@ -120,25 +120,25 @@ impl Kubelets {
         }
     }
 
-    async fn open(&self, end: &Endpoint<'_>) -> anyhow::Result<TokioIo<Upgraded>> {
+    async fn open_stream(&self, end: &CopyEndpoint<'_>) -> anyhow::Result<TokioIo<Upgraded>> {
         Ok(TokioIo::new(hyper::upgrade::on(self.send(end, true).await?).await?))
     }
 
     /// Connects the rsync processes of two kubelets, and returns the target's result. `list` is sent to the target first.
     pub fn copy(
         &self,
-        source: &Endpoint<'_>,
-        target: &Endpoint<'_>,
+        source: &CopyEndpoint<'_>,
+        target: &CopyEndpoint<'_>,
         list: &[u8],
         show: impl FnMut(&Progress),
     ) -> anyhow::Result<Progress> {
         self.block_on(async {
-            let (from_source, to_source) = io::split(self.open(source).await?);
-            let (from_target, mut to_target) = io::split(self.open(target).await?);
+            let (from_source, to_source) = io::split(self.open_stream(source).await?);
+            let (from_target, mut to_target) = io::split(self.open_stream(target).await?);
             to_target.write_all(list).await?;
-            let lost = |end: &Endpoint<'_>| format!("lost the connection to node {}", end.node);
-            let sent = async { relay(from_source, to_target, |_| ()).await.with_context(|| lost(source)) };
-            let received = async { relay(from_target, to_source, show).await.with_context(|| lost(target)) };
+            let lost = |end: &CopyEndpoint<'_>| format!("lost the connection to node {}", end.node);
+            let sent = async { relay_frames(from_source, to_target, |_| ()).await.with_context(|| lost(source)) };
+            let received = async { relay_frames(from_target, to_source, show).await.with_context(|| lost(target)) };
             let (sent, mut received) = tokio::try_join!(sent, received)?;
             received.messages.extend(sent.messages);
             Ok(received)
@@ -152,7 +152,7 @@ async fn read(response: Response<Body>) -> anyhow::Result<Vec<u8>> {
 }
 
 /// Passes on the data frames of one kubelet until its last frame, which it returns.
-async fn relay(
+async fn relay_frames(
     from: impl AsyncRead + Unpin,
     mut to: impl AsyncWrite + Unpin,
     mut show: impl FnMut(&Progress),
@@ -196,7 +196,7 @@ mod tests {
         let stream = [frame(DATA_FRAME, b"ab"), frame(PROGRESS_FRAME, b"{}"), frame(DATA_FRAME, b"c"), last].concat();
         let run = |bytes: &[u8]| {
             let mut data = Vec::new();
-            RUNTIME.block_on(relay(bytes, &mut data, |_| ())).ok().map(|last| (last.exit_code, data))
+            RUNTIME.block_on(relay_frames(bytes, &mut data, |_| ())).ok().map(|last| (last.exit_code, data))
         };
         assert_eq!(run(&stream), Some((Some(0), b"abc".to_vec())));
         assert!((0..stream.len()).all(|length| run(&stream[..length]).is_none()));

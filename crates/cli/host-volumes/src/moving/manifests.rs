@@ -7,7 +7,7 @@ use k8s_openapi::api::core::v1::{
 use k8s_openapi::api::storage::v1::StorageClass;
 use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
 use local_volumes::VOLUME_TYPE;
-use local_volumes::moves::{INCOMING, Move, REPLACES, placeholder_uid};
+use local_volumes::moves::{MOVE_SOURCE_ANNOTATION, Move, REPLACES_ANNOTATION, placeholder_uid};
 use serde_json::{Value, json};
 
 /// Annotations with these prefixes describe the old binding.
@@ -15,17 +15,17 @@ const BINDING_PREFIXES: [&str; 4] =
     ["pv.kubernetes.io/", "volume.kubernetes.io/", "volume.beta.kubernetes.io/storage-", "local.coxswain.io/"];
 
 /// The StatefulSet controller expands a PVC to the size of its template, unless this annotation has that size.
-const APPLIED_SIZE: &str = "coxswain.io/template-storage";
+const TEMPLATE_SIZE_ANNOTATION: &str = "coxswain.io/template-storage";
 
 /// Limits the list of earlier PVs in a target's `REPLACES` annotation.
-const MAX_REPLACED: usize = 32;
+const MAX_REPLACED_PVS: usize = 32;
 
-fn is_copied(annotation: &str) -> bool {
+fn is_annotation_copied(annotation: &str) -> bool {
     !BINDING_PREFIXES.iter().any(|prefix| annotation.starts_with(prefix))
 }
 
 /// Returns the target PV. It names a PVC UID that never exists, so it stays `Released` until the switch.
-pub fn target(
+pub fn target_pv(
     state: &Move,
     (claim, source): (&PersistentVolumeClaim, &PersistentVolume),
     class: &StorageClass,
@@ -48,31 +48,31 @@ pub fn target(
     class.metadata.annotations.get_or_insert_default().insert(VOLUME_TYPE.to_owned(), kind.to_owned());
     let mut volume = local_volumes::new_volume(&state.target, &class, node, spec);
     let copied = source.metadata.annotations.clone().into_iter().flatten();
-    let copied = copied.filter(|(key, _)| is_copied(key) && !key.starts_with("kubectl.kubernetes.io/"));
+    let copied = copied.filter(|(key, _)| is_annotation_copied(key) && !key.starts_with("kubectl.kubernetes.io/"));
     let name = source.metadata.name.clone().unwrap_or_default();
     let earlier = local_volumes::Record::of(source, "").into_iter().flat_map(|record| record.replaces);
-    let replaces = Vec::from_iter([name.clone()].into_iter().chain(earlier).take(MAX_REPLACED)).join(",");
-    let own = [(INCOMING.to_owned(), name), (REPLACES.to_owned(), replaces)];
+    let replaces = Vec::from_iter([name.clone()].into_iter().chain(earlier).take(MAX_REPLACED_PVS)).join(",");
+    let own = [(MOVE_SOURCE_ANNOTATION.to_owned(), name), (REPLACES_ANNOTATION.to_owned(), replaces)];
     volume.metadata.annotations.get_or_insert_default().extend(copied.chain(own));
     volume.metadata.labels.clone_from(&source.metadata.labels);
     volume
 }
 
-pub fn claim(old: &Value, state: &Move) -> Value {
+pub fn replacement_pvc(old: &Value, state: &Move) -> Value {
     let mut new = json!({"apiVersion": "v1", "kind": "PersistentVolumeClaim", "metadata": {}, "spec": old["spec"]});
     for field in ["name", "namespace", "labels", "annotations", "ownerReferences", "managedFields"] {
-        api::meta::copy(&mut new["metadata"], &old["metadata"], field);
+        api::meta::copy_field(&mut new["metadata"], &old["metadata"], field);
     }
     if let Some(annotations) = new["metadata"].get_mut("annotations").and_then(Value::as_object_mut) {
-        annotations.retain(|key, _| is_copied(key) || key == OLD_CLASS);
+        annotations.retain(|key, _| is_annotation_copied(key) || key == OLD_CLASS);
         annotations.get_mut(OLD_CLASS).into_iter().for_each(|class| *class = json!(state.class));
     }
     (new["spec"]["volumeName"], new["spec"]["storageClassName"]) = (json!(state.target), json!(state.class));
     if let Some(size) = &state.size {
         let before = std::mem::replace(&mut new["spec"]["resources"]["requests"]["storage"], json!(size));
         let shrinks = before.as_str().and_then(local_volumes::bytes) > local_volumes::bytes(size);
-        if shrinks && api::meta::annotation(&new, APPLIED_SIZE).is_none() {
-            new["metadata"]["annotations"][APPLIED_SIZE] = before;
+        if shrinks && api::meta::annotation(&new, TEMPLATE_SIZE_ANNOTATION).is_none() {
+            new["metadata"]["annotations"][TEMPLATE_SIZE_ANNOTATION] = before;
         }
     }
     new
@@ -94,7 +94,7 @@ mod tests {
             json!({"meta.helm.sh/release-name": "db", api::volumes::BOUND: "yes", api::volumes::SELECTED_NODE: "a"});
         let old = json!({"status": {}, "spec": {"volumeName": "pvc-old", "accessModes": ["ReadWriteOnce"]},
             "metadata": {"name": "x", "uid": "u", "annotations": annotations, "ownerReferences": [{"uid": "o"}]}});
-        let new = claim(&old, &state());
+        let new = replacement_pvc(&old, &state());
         let metadata =
             json!({"name": "x", "annotations": {"meta.helm.sh/release-name": "db"}, "ownerReferences": [{"uid": "o"}]});
         assert_eq!(new["metadata"], metadata);
@@ -114,7 +114,7 @@ mod tests {
             let source =
                 json!({"metadata": {"annotations": annotations}, "spec": {kind: {"path": "/v"}, "claimRef": of}});
             let (source, class) = (from_value(source).expect("a PV"), from_value(class.clone()).expect("a class"));
-            let volume = target(&state(), (&claim, &source), &class, &node);
+            let volume = target_pv(&state(), (&claim, &source), &class, &node);
             assert!(!api::volumes::is_promised(&volume, &claim) && json!(volume.spec).get(kind).is_some());
             let annotations = volume.metadata.annotations.expect("annotations");
             assert!(
@@ -127,6 +127,9 @@ mod tests {
     #[test]
     fn a_statefulset_does_not_undo_a_smaller_size() {
         let old = json!({"spec": {"resources": {"requests": {"storage": "100Gi"}}}});
-        assert_eq!(claim(&old, &state())["metadata"]["annotations"], json!({APPLIED_SIZE: "100Gi"}));
+        assert_eq!(
+            replacement_pvc(&old, &state())["metadata"]["annotations"],
+            json!({TEMPLATE_SIZE_ANNOTATION: "100Gi"})
+        );
     }
 }

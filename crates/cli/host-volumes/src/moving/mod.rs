@@ -21,14 +21,14 @@ use std::time::Instant;
 use anyhow::{Context as _, anyhow, bail, ensure};
 use clap::Args;
 use host_setup::rest::Api;
-use local_volumes::moves::{Move, Phase, TAKEN_OVER};
+use local_volumes::moves::{Move, Phase, TAKEN_OVER_MESSAGE};
 use serde_json::{Value, json};
 
 use self::kubelets::Kubelets;
 use self::objects::print_progress;
 use self::state::Job;
 
-const UNFINISHED: &str =
+const UNFINISHED_MOVE_ADVICE: &str =
     "the copy is verified, and pods wait until the cluster or another run of the command finishes the move";
 
 /// The arguments of `volumes move`.
@@ -47,7 +47,7 @@ pub struct Options {
     #[arg(long, value_name = "CLASS", value_parser = object_name)]
     to_class: Option<String>,
     /// New storage request, such as 10Gi; it may be smaller [default: the same]
-    #[arg(long, value_name = "QUANTITY", value_parser = size)]
+    #[arg(long, value_name = "QUANTITY", value_parser = parse_size)]
     size: Option<String>,
     /// Delete the old volume once the PVC is bound to the verified copy
     #[arg(long)]
@@ -76,7 +76,7 @@ fn object_name(text: &str) -> Result<String, String> {
     api::names::dns_1123_subdomain(text).is_empty().then(|| text.to_owned()).ok_or_else(|| "invalid name".to_owned())
 }
 
-fn size(text: &str) -> Result<String, String> {
+fn parse_size(text: &str) -> Result<String, String> {
     let is_valid = local_volumes::bytes(text).is_some_and(|bytes| bytes >= 1 << 20);
     is_valid.then(|| text.to_owned()).ok_or_else(|| "expected a quantity of at least 1Mi, such as 10Gi".to_owned())
 }
@@ -92,9 +92,9 @@ pub fn run(api: &Api, options: &Options) -> anyhow::Result<(Value, String)> {
     let mut mover = Mover { api, options, kubelets: &kubelets, named: &named, results: Vec::new() };
     let (mut left, mut failures) = (named.clone(), Vec::new());
     while let Some(key) = left.pop_first() {
-        let group = groups::group_of(api, &key)?;
+        let group = groups::pvcs_sharing_pods(api, &key)?;
         left.retain(|other| !group.contains(other));
-        failures.extend(mover.group(&group).with_context(|| format!("failed to move PVC {key}")).err());
+        failures.extend(mover.move_pvc_group(&group).with_context(|| format!("failed to move PVC {key}")).err());
         if kubelets.is_interrupted() {
             ensure!(!failures.is_empty() || left.is_empty(), "interrupted; run the command again to move the rest");
             break;
@@ -112,7 +112,7 @@ pub fn run(api: &Api, options: &Options) -> anyhow::Result<(Value, String)> {
 /// Lets pods start again after a failure before the switch, and returns the error with what the user can do.
 fn resume_after_failure(jobs: &mut [Job<'_>], error: &anyhow::Error) -> anyhow::Error {
     if jobs.iter().any(|job| job.state.is_committed()) {
-        return anyhow!("{UNFINISHED}: {error:#}");
+        return anyhow!("{UNFINISHED_MOVE_ADVICE}: {error:#}");
     }
     // If the first job cannot be resumed, its commit may have succeeded, and the others must follow it.
     let resumed = jobs.iter_mut().filter(|job| job.state.phase == Phase::Paused).try_for_each(Job::resume);
@@ -125,7 +125,7 @@ fn resume_after_failure(jobs: &mut [Job<'_>], error: &anyhow::Error) -> anyhow::
             job.state.node
         );
     }
-    if let Some(cause) = resumed.err().filter(|cause| !cause.to_string().contains(TAKEN_OVER)) {
+    if let Some(cause) = resumed.err().filter(|cause| !cause.to_string().contains(TAKEN_OVER_MESSAGE)) {
         print_progress(&format!("warning: pods stay paused until the cluster takes over in a minute: {cause:#}"));
     }
     anyhow!("{error:#}\nRun the command again to continue, or with --abort to cancel")
@@ -142,17 +142,17 @@ struct Mover<'a> {
 
 impl<'a> Mover<'a> {
     /// Moves PVCs that share pods.
-    fn group(&mut self, group: &BTreeSet<String>) -> anyhow::Result<()> {
+    fn move_pvc_group(&mut self, group: &BTreeSet<String>) -> anyhow::Result<()> {
         let settled = self.finish_earlier_moves(group)?;
         if self.options.abort {
-            for (name, line) in state::orphan_abandoned(self.api, group)? {
+            for (name, line) in state::orphan_abandoned_copies(self.api, group)? {
                 self.results.push((json!({"result": "cancelled", "volume": name}), line));
             }
             return Ok(());
         }
-        let mut jobs = preflight::plan(self.api, self.options, self.named, group, settled)?;
+        let mut jobs = preflight::plan_moves(self.api, self.options, self.named, group, settled)?;
         if self.options.dry_run {
-            jobs.iter().for_each(|job| self.report(job, "Would move", String::new()));
+            jobs.iter().for_each(|job| self.record_result(job, "Would move", String::new()));
             return Ok(());
         }
         if jobs.is_empty() {
@@ -160,7 +160,7 @@ impl<'a> Mover<'a> {
         }
         let is_new = jobs.iter().all(|job| Move::of(&job.source).is_none());
         let run = uuid::Uuid::new_v4().to_string();
-        let sizes = jobs.iter_mut().map(|job| job.begin(&run).and_then(|()| copy::prepare(self.kubelets, job)));
+        let sizes = jobs.iter_mut().map(|job| job.begin(&run).and_then(|()| copy::prepare_target(self.kubelets, job)));
         if let Err(error) = sizes.collect::<anyhow::Result<()>>() {
             // Nothing is copied yet, so nothing is lost by starting again.
             jobs.iter_mut().filter(|_| is_new).for_each(|job| drop(job.abort(false)));
@@ -169,7 +169,7 @@ impl<'a> Mover<'a> {
         let sources = Vec::from_iter(jobs.iter().map(|job| job.source_name().to_owned()));
         let paused = state::with_heartbeat(self.api, &sources, || {
             let paused = self.copy_and_commit(&mut jobs).map_err(|error| resume_after_failure(&mut jobs, &error))?;
-            jobs.iter_mut().try_for_each(|job| self.finish(job)).map(|()| paused)
+            jobs.iter_mut().try_for_each(|job| self.finish_move(job)).map(|()| paused)
         })?;
         print_progress(&format!("Pods can start again after a pause of {:.1} s", paused.elapsed().as_secs_f64()));
         Ok(())
@@ -177,7 +177,7 @@ impl<'a> Mover<'a> {
 
     /// Finishes the switches and aborts of earlier runs, or aborts on request. Returns whether a move was completed.
     fn finish_earlier_moves(&mut self, group: &BTreeSet<String>) -> anyhow::Result<bool> {
-        let (mut settled, jobs) = (false, state::unfinished(self.api, group)?);
+        let (mut settled, jobs) = (false, state::unfinished_moves(self.api, group)?);
         ensure!(
             !self.options.abort || jobs.iter().all(|job| job.state.phase != Phase::Switching),
             "its copy is verified and its PVC is being replaced; run the command without --abort to finish"
@@ -187,10 +187,10 @@ impl<'a> Mover<'a> {
                 Phase::Switching | Phase::Aborting if self.options.dry_run => {
                     bail!("an earlier move was interrupted; run the command without --dry-run to finish it")
                 }
-                Phase::Switching => settled = self.finish(&mut job).map(|()| true)?,
+                Phase::Switching => settled = self.finish_move(&mut job).map(|()| true)?,
                 phase if phase == Phase::Aborting || self.options.abort => {
                     let note = job.abort(true)?.map(|kept| format!("\n{kept}")).unwrap_or_default();
-                    self.report(&job, "Cancelled the move of", note);
+                    self.record_result(&job, "Cancelled the move of", note);
                 }
                 _ => {}
             }
@@ -200,25 +200,26 @@ impl<'a> Mover<'a> {
 
     /// Takes the jobs from `Copying` to `Switching`, and returns the time at which their pods were paused.
     fn copy_and_commit(&self, jobs: &mut [Job<'a>]) -> anyhow::Result<Instant> {
-        let verified = jobs.iter().map(|job| copy::online(self.kubelets, job)).collect::<anyhow::Result<Vec<_>>>()?;
+        let verified =
+            jobs.iter().map(|job| copy::copy_while_in_use(self.kubelets, job)).collect::<anyhow::Result<Vec<_>>>()?;
         let keys = BTreeSet::from_iter(jobs.iter().map(|job| job.key.clone()));
         // The pods may have changed during a long copy.
-        pods::check(self.api, self.options, &pods::users(self.api, &keys)?)?;
+        pods::check_evictable(self.api, self.options, &pods::pods_using(self.api, &keys)?)?;
         let paused = Instant::now();
         jobs.iter_mut().try_for_each(Job::pause)?;
         pods::stop(self.api, self.options, &keys, || self.kubelets.check_interrupt())?;
         jobs.iter().zip(verified).try_for_each(|(job, verified)| copy::final_pass(self.kubelets, job, verified))?;
         self.kubelets.check_interrupt()?;
         if let [leader, others @ ..] = jobs {
-            others.iter_mut().try_for_each(|job| job.follow(leader.source_name()))?;
+            others.iter_mut().try_for_each(|job| job.commit_with_leader(leader.source_name()))?;
         }
         jobs.iter_mut().try_for_each(Job::commit)?;
         Ok(paused)
     }
 
-    fn finish(&mut self, job: &mut Job<'a>) -> anyhow::Result<()> {
-        let finished = switch::run(job).and_then(|()| job.retire(self.options.delete_source));
-        finished.context(UNFINISHED)?;
+    fn finish_move(&mut self, job: &mut Job<'a>) -> anyhow::Result<()> {
+        let finished = switch::run(job).and_then(|()| job.retire_source(self.options.delete_source));
+        finished.context(UNFINISHED_MOVE_ADVICE)?;
         let policy = r#"'{"spec":{"persistentVolumeReclaimPolicy":"Delete"}}'"#;
         let mut note = match self.options.delete_source {
             true => String::new(),
@@ -230,11 +231,11 @@ impl<'a> Mover<'a> {
         if job.state.size.is_some() || old_class != Some(&job.state.class) {
             note += "\nIf a manifest or chart defines this PVC, update its class and size there too.";
         }
-        self.report(job, "Moved", note);
+        self.record_result(job, "Moved", note);
         Ok(())
     }
 
-    fn report(&mut self, job: &Job<'_>, result: &str, note: String) {
+    fn record_result(&mut self, job: &Job<'_>, result: &str, note: String) {
         let Move { target, node, class, size, .. } = &job.state;
         let size = size.as_ref().map(|size| format!(", size {size}")).unwrap_or_default();
         let state = if self.options.dry_run {

@@ -10,7 +10,7 @@ use serde::de::DeserializeOwned;
 use serde_json::Value;
 
 /// The interval is short, because the PVC's pods are stopped during most waits.
-const POLL: Duration = Duration::from_millis(100);
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 pub fn volume_path(name: &str) -> String {
     format!("/api/v1/persistentvolumes/{name}")
@@ -36,7 +36,7 @@ pub fn find<T: DeserializeOwned>(api: &Api, path: &str) -> anyhow::Result<Option
 }
 
 /// Returns a PVC and its PV, if they are bound to each other.
-pub fn bound(api: &Api, key: &str) -> anyhow::Result<Option<(PersistentVolumeClaim, PersistentVolume)>> {
+pub fn bound_pvc_and_pv(api: &Api, key: &str) -> anyhow::Result<Option<(PersistentVolumeClaim, PersistentVolume)>> {
     let claim = find::<PersistentVolumeClaim>(api, &claim_path(key))?.filter(api::volumes::is_bound);
     let Some(claim) = claim else { return Ok(None) };
     let volume = find(api, &volume_path(api::volumes::volume_name(&claim)))?;
@@ -44,7 +44,7 @@ pub fn bound(api: &Api, key: &str) -> anyhow::Result<Option<(PersistentVolumeCla
 }
 
 /// Makes a node update its record of a PV. Fails for a source that is missing or stale, unless its move is committed.
-pub fn record(api: &Api, node: &str, volume: &str) -> anyhow::Result<()> {
+pub fn refresh_node_record(api: &Api, node: &str, volume: &str) -> anyhow::Result<()> {
     let path = format!("/api/v1/nodes/{node}/proxy/{}/{volume}/record", local_volumes::moves::ROUTE);
     api.post(&path, &Value::Null).map(drop)
 }
@@ -65,7 +65,7 @@ pub fn wait<T>(
             return Ok(value);
         }
         ensure!(began.elapsed() < timeout, "timed out after {} s waiting for {what}", timeout.as_secs());
-        std::thread::sleep(POLL.max(began.elapsed() / 20));
+        std::thread::sleep(POLL_INTERVAL.max(began.elapsed() / 20));
     }
 }
 

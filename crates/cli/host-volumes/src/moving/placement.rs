@@ -34,7 +34,7 @@ pub fn unfit_nodes(
     for user in users {
         let (mut pod, mut staying) = (PodInfo::new(&decode(user)?), Vec::new());
         for key in pods::claims(user).filter(|key| !moving.contains(key)) {
-            let Some((claim, volume)) = objects::bound(api, &key)? else { continue };
+            let Some((claim, volume)) = objects::bound_pvc_and_pv(api, &key)? else { continue };
             let name: Box<str> = claim.metadata.name.as_deref().unwrap_or_default().into();
             snapshot.storage.volumes.insert(api::volumes::volume_name(&claim).into(), Arc::new(volume));
             snapshot.storage.claims.insert((pod.namespace.clone(), name.clone()), Arc::new(claim));

@@ -42,7 +42,7 @@ fn path(pod: &Value) -> String {
 }
 
 /// Returns the unfinished pods that use any of these PVCs, which are in one namespace.
-pub fn users(api: &Api, keys: &BTreeSet<String>) -> anyhow::Result<Vec<Value>> {
+pub fn pods_using(api: &Api, keys: &BTreeSet<String>) -> anyhow::Result<Vec<Value>> {
     let Some((namespace, _)) = keys.first().and_then(|key| key.split_once('/')) else { return Ok(Vec::new()) };
     let is_user = |pod: &Value| !is_finished(pod) && claims(pod).any(|key| keys.contains(&key));
     let pods = api.list_paged(&format!("/api/v1/namespaces/{namespace}/pods"));
@@ -50,7 +50,7 @@ pub fn users(api: &Api, keys: &BTreeSet<String>) -> anyhow::Result<Vec<Value>> {
 }
 
 /// Fails if stopping these pods would lose one, or would be refused.
-pub fn check(api: &Api, options: &Options, pods: &[Value]) -> anyhow::Result<()> {
+pub fn check_evictable(api: &Api, options: &Options, pods: &[Value]) -> anyhow::Result<()> {
     let running = Vec::from_iter(pods.iter().filter(|pod| node(pod).is_some() && !meta::is_deleting(pod)));
     for pod in &running {
         if let Some(why) = reason_not_recreated(pod).filter(|_| !options.force) {
@@ -107,7 +107,7 @@ pub fn stop(
     keys: &BTreeSet<String>,
     check_interrupt: impl Fn() -> anyhow::Result<()>,
 ) -> anyhow::Result<()> {
-    let pods = Vec::from_iter(users(api, keys)?.into_iter().filter(|pod| node(pod).is_some()));
+    let pods = Vec::from_iter(pods_using(api, keys)?.into_iter().filter(|pod| node(pod).is_some()));
     for pod in pods.iter().filter(|pod| !meta::is_deleting(pod)) {
         print_progress(&format!("Stopping pod {}", key(pod)));
         if options.disable_eviction { api.delete_uid(&path(pod), meta::uid(pod)) } else { evict(api, pod, "") }?;
@@ -124,7 +124,7 @@ pub fn stop(
 
 /// Deletes the pods that were bound to the old node just as the pause began. They could not start.
 pub fn delete_misplaced(api: &Api, claim: &str, new_node: &str) -> anyhow::Result<()> {
-    let pods = users(api, &BTreeSet::from([claim.to_owned()]))?;
+    let pods = pods_using(api, &BTreeSet::from([claim.to_owned()]))?;
     let mut misplaced = pods.iter().filter(|pod| node(pod).is_some_and(|name| name != new_node));
     misplaced.try_for_each(|pod| api.delete_uid(&path(pod), meta::uid(pod)))
 }

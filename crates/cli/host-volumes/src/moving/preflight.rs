@@ -8,7 +8,7 @@ use api::volumes::{class_of, volume_name};
 use host_setup::rest::{Api, has_condition};
 use k8s_openapi::api::core::v1::{Node, PersistentVolume, PersistentVolumeClaim};
 use k8s_openapi::api::storage::v1::StorageClass;
-use local_volumes::limited::{self, Report, Room};
+use local_volumes::limited::{self, FreeCapacity, Report};
 use local_volumes::moves::{self, Move, Phase};
 use local_volumes::{node_name, parent_directory};
 use serde_json::json;
@@ -16,22 +16,23 @@ use serde_json::json;
 use super::objects::{self, claim_key, claim_path, print_progress};
 use super::state::Job;
 use super::{Options, manifests, placement, pods, quota};
-use crate::inventory::VOLUMES;
+use crate::inventory::PV_API_PATH;
 
-const PROTECTION: &str = "kubernetes.io/pvc-protection";
+const PVC_PROTECTION_FINALIZER: &str = "kubernetes.io/pvc-protection";
 
 /// Returns the PVCs whose built-in volumes are on a node. An abort also concerns those that are being copied there.
 pub fn claims_on(api: &Api, node: &str, aborts: bool) -> anyhow::Result<BTreeSet<String>> {
     let mut keys = BTreeSet::new();
-    for volume in objects::list::<PersistentVolume>(api, VOLUMES)? {
+    for volume in objects::list::<PersistentVolume>(api, PV_API_PATH)? {
         let is_here = local_volumes::is_provisioned(&volume) && node_name(&volume) == Some(node);
         let Some(key) = claim_key(&volume).filter(|_| is_here) else { continue };
-        if moves::is_incoming(&volume) {
+        if moves::is_move_target(&volume) {
             keys.extend(aborts.then_some(key));
             continue;
         }
         let name = volume.metadata.name.as_deref().unwrap_or_default();
-        match (Move::of(&volume), objects::bound(api, &key)?.filter(|(claim, _)| volume_name(claim) == name)) {
+        match (Move::of(&volume), objects::bound_pvc_and_pv(api, &key)?.filter(|(claim, _)| volume_name(claim) == name))
+        {
             (Some(Ok(Move { phase: Phase::Moved, .. })), None) => {}
             (None, None) => print_progress(&format!("Skipping {name}: it is not bound to a PVC")),
             (None, Some((claim, _))) if is_ephemeral(&claim) => {
@@ -49,7 +50,7 @@ fn is_ephemeral(claim: &PersistentVolumeClaim) -> bool {
 }
 
 /// A PVC of a group, and its planned move. The node in `state` is set last.
-struct Member {
+struct PlannedMove {
     key: String,
     claim: PersistentVolumeClaim,
     source: PersistentVolume,
@@ -57,7 +58,7 @@ struct Member {
     is_resumed: bool,
 }
 
-impl Member {
+impl PlannedMove {
     fn new(
         key: &str,
         claim: PersistentVolumeClaim,
@@ -67,7 +68,7 @@ impl Member {
         let earlier = Move::of(&source).transpose()?;
         let mut state = earlier.clone().unwrap_or_default();
         ensure!(
-            state.phase != Phase::Moved && !moves::is_incoming(&source),
+            state.phase != Phase::Moved && !moves::is_move_target(&source),
             "PVC {key} {}",
             moves::blocking_reason(&source).unwrap_or_default()
         );
@@ -80,11 +81,11 @@ impl Member {
             state.size = options.size.clone().or(state.size);
         }
         let member = Self { key: key.to_owned(), claim, source, state, is_resumed: earlier.is_some() };
-        earlier.map_or(Ok(()), |earlier| member.ensure_same(earlier == member.state, &earlier))?;
+        earlier.map_or(Ok(()), |earlier| member.ensure_matches_earlier(earlier == member.state, &earlier))?;
         Ok(member)
     }
 
-    fn ensure_same(&self, is_same: bool, earlier: &Move) -> anyhow::Result<()> {
+    fn ensure_matches_earlier(&self, is_same: bool, earlier: &Move) -> anyhow::Result<()> {
         let Move { node, class, size, .. } = earlier;
         let size = size.as_ref().map(|size| format!(", size {size}")).unwrap_or_default();
         ensure!(
@@ -105,7 +106,7 @@ impl Member {
     }
 
     /// Whether the PVC needs a new volume even if it stays on its node.
-    fn changes(&self) -> bool {
+    fn needs_copy_on_same_node(&self) -> bool {
         self.is_resumed
             || self.state.class != class_of(&self.claim)
             || Some(self.bytes()) != local_volumes::request(&self.claim)
@@ -113,7 +114,7 @@ impl Member {
 }
 
 /// Returns the moves for a group of PVCs. `has_finished` is true if this run has just finished one of theirs.
-pub fn plan<'a>(
+pub fn plan_moves<'a>(
     api: &'a Api,
     options: &Options,
     named: &BTreeSet<String>,
@@ -123,9 +124,9 @@ pub fn plan<'a>(
     let mut members = Vec::new();
     for key in group {
         let requested = named.contains(key).then_some(options);
-        match objects::bound(api, key)? {
+        match objects::bound_pvc_and_pv(api, key)? {
             Some((claim, source)) if local_volumes::directory(&source).is_some() && node_name(&source).is_some() => {
-                members.push(Member::new(key, claim, source, requested)?);
+                members.push(PlannedMove::new(key, claim, source, requested)?);
             }
             _ if requested.is_none() => {}
             Some(_) => bail!("its volume is not of a built-in StorageClass"),
@@ -134,45 +135,45 @@ pub fn plan<'a>(
         }
     }
     let resumed = members.iter().find(|member| member.is_resumed).map(|member| &member.state.node);
-    let current = members.iter().find(|member| named.contains(&member.key)).map(Member::node).unwrap_or_default();
+    let current = members.iter().find(|member| named.contains(&member.key)).map(PlannedMove::node).unwrap_or_default();
     let stays = options.to_class.is_some() || options.size.is_some();
     // If some of the group have left the node already, the others follow them.
-    let left_for = members.iter().map(Member::node).find(|node| Some(*node) != options.from_node.as_deref());
+    let left_for = members.iter().map(PlannedMove::node).find(|node| Some(*node) != options.from_node.as_deref());
     let node = match options.to_node.as_ref().or(resumed) {
         Some(node) => Some(node.clone()),
         None if stays || has_finished => Some(current.to_owned()),
         None if options.from_node.is_some() => left_for.map(str::to_owned),
         None => bail!("pass --to-node, --to-class or --size"),
     };
-    members.retain(|member| member.changes() || Some(member.node()) != node.as_deref());
+    members.retain(|member| member.needs_copy_on_same_node() || Some(member.node()) != node.as_deref());
     if members.is_empty() {
         return Ok(Vec::new());
     }
     let keys = BTreeSet::from_iter(members.iter().map(|member| member.key.clone()));
-    let (users, nodes) = (pods::users(api, &keys)?, objects::list::<Node>(api, "/api/v1/nodes")?);
+    let (users, nodes) = (pods::pods_using(api, &keys)?, objects::list::<Node>(api, "/api/v1/nodes")?);
     let classes = members.iter().map(|member| check_member(api, member, &nodes)).collect::<anyhow::Result<Vec<_>>>()?;
     let leaves = members.iter().any(|member| Some(member.node()) != node.as_deref());
     let unfit_nodes = placement::unfit_nodes(api, &nodes, if leaves && !options.force { &users } else { &[] }, &keys)?;
-    let volumes = objects::list::<PersistentVolume>(api, VOLUMES)?;
+    let volumes = objects::list::<PersistentVolume>(api, PV_API_PATH)?;
     let room = |candidate: &Node| {
         let name = candidate.metadata.name.as_deref().unwrap_or_default();
-        let room = room_on(candidate, &members, &classes, &volumes).with_context(|| format!("node {name}"))?;
+        let room = check_free_space(candidate, &members, &classes, &volumes).with_context(|| format!("node {name}"))?;
         unfit_nodes.get(name).map_or(Ok(room), |why| Err(anyhow!("node {name}: {why} (--force moves anyway)")))
     };
     let chosen = match &node {
         Some(name) => find_node(&nodes, name).and_then(|node| room(node).map(|_| node))?,
-        None => choose(&nodes, options.from_node.as_deref(), room)?,
+        None => choose_node(&nodes, options.from_node.as_deref(), room)?,
     };
-    pods::check(api, options, &users)?;
+    pods::check_evictable(api, options, &users)?;
     check_quotas(api, &members)?;
-    let job = |(mut member, class): (Member, StorageClass)| {
+    let job = |(mut member, class): (PlannedMove, StorageClass)| {
         let name = chosen.metadata.name.clone().unwrap_or_default();
-        member.ensure_same(!member.is_resumed || member.state.node == name, &member.state)?;
+        member.ensure_matches_earlier(!member.is_resumed || member.state.node == name, &member.state)?;
         member.state.node = name;
-        let target = manifests::target(&member.state, (&member.claim, &member.source), &class, chosen);
+        let target = manifests::target_pv(&member.state, (&member.claim, &member.source), &class, chosen);
         check_admission(api, &member, &target)?;
         let has_group = users.iter().any(|pod| pod["spec"]["securityContext"].get("fsGroup").is_some());
-        if has_group && limited::is_limited(&target) && json!(member.source.spec).get("hostPath").is_some() {
+        if has_group && limited::is_size_limited(&target) && json!(member.source.spec).get("hostPath").is_some() {
             print_progress(&format!(
                 "warning: fsGroup will apply to the files of PVC {}, which were on a hostPath",
                 member.key
@@ -191,7 +192,7 @@ fn find_node<'a>(nodes: &'a [Node], name: &str) -> anyhow::Result<&'a Node> {
 }
 
 /// Returns the schedulable node with the most free space.
-fn choose<'a>(
+fn choose_node<'a>(
     nodes: &'a [Node],
     except: Option<&str>,
     room: impl Fn(&Node) -> anyhow::Result<u64>,
@@ -211,19 +212,19 @@ fn choose<'a>(
 }
 
 /// Fails unless the node's kubelet can take part in a move.
-fn report_of(node: &Node) -> anyhow::Result<Report> {
+fn storage_report(node: &Node) -> anyhow::Result<Report> {
     ensure!(has_condition(&json!(node), "Ready"), "it is not Ready");
     Report::of(&node.metadata).context("its kubelet must be upgraded")
 }
 
 /// Checks that the size-limited volumes fit, and returns the node's free space for the first PVC, if that is known.
-fn room_on(
+fn check_free_space(
     node: &Node,
-    members: &[Member],
+    members: &[PlannedMove],
     classes: &[StorageClass],
     volumes: &[PersistentVolume],
 ) -> anyhow::Result<u64> {
-    let report = report_of(node)?;
+    let report = storage_report(node)?;
     let new = || {
         members
             .iter()
@@ -236,23 +237,23 @@ fn room_on(
         let wanted =
             new().filter(|(_, class)| parent_directory(class) == parent).map(|it| limited::image_bytes(it.0.bytes()));
         let [promised, wanted] = [promised.fold(0, u64::saturating_add), wanted.fold(0, u64::saturating_add)];
-        limited::admit(Some(&report), parent, promised, wanted).map_err(|refusal| anyhow!("it {refusal}"))?;
+        limited::check_capacity(Some(&report), parent, promised, wanted).map_err(|refusal| anyhow!("it {refusal}"))?;
     }
     Ok(match classes.first().and_then(|class| report.directories.get(parent_directory(class))) {
-        Some(Room::Bytes(bytes)) => *bytes,
+        Some(FreeCapacity::Bytes(bytes)) => *bytes,
         _ => 0,
     })
 }
 
 /// Checks a PVC and its current node, and returns its new class.
-fn check_member(api: &Api, member: &Member, nodes: &[Node]) -> anyhow::Result<StorageClass> {
+fn check_member(api: &Api, member: &PlannedMove, nodes: &[Node]) -> anyhow::Result<StorageClass> {
     let (key, metadata, name) = (&member.key, &member.claim.metadata, &member.state.class);
     ensure!(metadata.deletion_timestamp.is_none(), "PVC {key} is being deleted");
     ensure!(!is_ephemeral(&member.claim), "PVC {key} is an ephemeral volume, which ends with its pod");
-    if let Some(other) = metadata.finalizers.iter().flatten().find(|it| *it != PROTECTION) {
+    if let Some(other) = metadata.finalizers.iter().flatten().find(|it| *it != PVC_PROTECTION_FINALIZER) {
         bail!("PVC {key} must be recreated, but has the finalizer {other}");
     }
-    let source = find_node(nodes, member.node()).and_then(report_of);
+    let source = find_node(nodes, member.node()).and_then(storage_report);
     source.with_context(|| format!("cannot read from node {}", member.node()))?;
     ensure!(!name.is_empty(), "PVC {key} has no StorageClass; pass --to-class");
     let class = objects::find::<StorageClass>(api, &format!("/apis/storage.k8s.io/v1/storageclasses/{name}"))?;
@@ -261,7 +262,7 @@ fn check_member(api: &Api, member: &Member, nodes: &[Node]) -> anyhow::Result<St
     Ok(class)
 }
 
-fn check_quotas(api: &Api, members: &[Member]) -> anyhow::Result<()> {
+fn check_quotas(api: &Api, members: &[PlannedMove]) -> anyhow::Result<()> {
     let namespace = members.first().and_then(|member| member.claim.metadata.namespace.as_deref()).unwrap_or_default();
     let replacements = Vec::from_iter(members.iter().map(|member| {
         let old = (class_of(&member.claim), local_volumes::request(&member.claim).unwrap_or_default());
@@ -272,13 +273,13 @@ fn check_quotas(api: &Api, members: &[Member]) -> anyhow::Result<()> {
 }
 
 /// Tries to create the new objects in a dry run. If admission refused the PVC later, its pods would stay paused.
-fn check_admission(api: &Api, member: &Member, target: &PersistentVolume) -> anyhow::Result<()> {
+fn check_admission(api: &Api, member: &PlannedMove, target: &PersistentVolume) -> anyhow::Result<()> {
     let (path, state) = (claim_path(&member.key), &member.state);
-    let claim = manifests::claim(&json!(member.claim), state);
+    let claim = manifests::replacement_pvc(&json!(member.claim), state);
     // The old PVC has the same name, and still counts against quotas.
     let is_harmless =
         |error: &anyhow::Error| ["already exists", "exceeded quota"].iter().any(|it| error.to_string().contains(it));
-    for (list, object) in [(path.rsplit_once('/').unwrap_or_default().0, claim), (VOLUMES, json!(target))] {
+    for (list, object) in [(path.rsplit_once('/').unwrap_or_default().0, claim), (PV_API_PATH, json!(target))] {
         if let Some(error) = api.post(&format!("{list}?dryRun=All"), &object).err().filter(|error| !is_harmless(error))
         {
             return Err(

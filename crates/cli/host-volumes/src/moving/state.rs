@@ -7,19 +7,19 @@ use std::time::Duration;
 use anyhow::{Context as _, ensure};
 use host_setup::rest::Api;
 use k8s_openapi::api::core::v1::PersistentVolume;
-use local_volumes::moves::{self, DEADLINE, MOVE, Move, Phase, TAKEN_OVER};
+use local_volumes::moves::{self, DEADLINE, MOVE, Move, Phase, TAKEN_OVER_MESSAGE};
 use serde_json::{Value, json};
 
 use super::manifests;
 use super::objects::{self, claim_key, claim_path, decode, find, step_finished, volume_path};
-use crate::inventory::VOLUMES;
+use crate::inventory::PV_API_PATH;
 
 /// How long the controller manager may take to act.
 const CONTROLLER_TIMEOUT: Duration = Duration::from_secs(60);
 /// A write is repeated this often if the PV controller changes the PV meanwhile.
-const ATTEMPTS: usize = 10;
+const MAX_CONFLICT_ATTEMPTS: usize = 10;
 /// Several heartbeats fit in [`moves::TAKEOVER_AFTER`].
-const HEARTBEAT: Duration = Duration::from_secs(10);
+const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(10);
 
 /// The move of one PVC.
 pub struct Job<'a> {
@@ -34,9 +34,9 @@ pub struct Job<'a> {
 }
 
 /// Returns the moves of these PVCs that an earlier run did not finish.
-pub fn unfinished<'a>(api: &'a Api, keys: &BTreeSet<String>) -> anyhow::Result<Vec<Job<'a>>> {
+pub fn unfinished_moves<'a>(api: &'a Api, keys: &BTreeSet<String>) -> anyhow::Result<Vec<Job<'a>>> {
     let mut jobs = Vec::new();
-    for source in objects::list::<PersistentVolume>(api, VOLUMES)? {
+    for source in objects::list::<PersistentVolume>(api, PV_API_PATH)? {
         let (Some(key), Some(state)) = (claim_key(&source).filter(|key| keys.contains(key)), Move::of(&source)) else {
             continue;
         };
@@ -48,21 +48,21 @@ pub fn unfinished<'a>(api: &'a Api, keys: &BTreeSet<String>) -> anyhow::Result<V
 }
 
 /// Turns the partial copies of these PVCs whose source PV is gone into orphans. Returns the name and a message for each.
-pub fn orphan_abandoned(api: &Api, keys: &BTreeSet<String>) -> anyhow::Result<Vec<(String, String)>> {
-    let (volumes, mut kept) = (objects::list::<PersistentVolume>(api, VOLUMES)?, Vec::new());
+pub fn orphan_abandoned_copies(api: &Api, keys: &BTreeSet<String>) -> anyhow::Result<Vec<(String, String)>> {
+    let (volumes, mut kept) = (objects::list::<PersistentVolume>(api, PV_API_PATH)?, Vec::new());
     for target in volumes.iter().filter(|volume| claim_key(volume).is_some_and(|key| keys.contains(&key))) {
-        let source = target.metadata.annotations.as_ref().and_then(|all| all.get(moves::INCOMING));
+        let source = target.metadata.annotations.as_ref().and_then(|all| all.get(moves::MOVE_SOURCE_ANNOTATION));
         let is_abandoned = source.is_some() && volumes.iter().all(|it| it.metadata.name.as_ref() != source);
         // A copy that is reserved for its PVC is complete, and keeps its PV.
-        if is_abandoned && moves::reserved_name(target).is_none() && target.metadata.deletion_timestamp.is_none() {
-            kept.push((target.metadata.name.clone().unwrap_or_default(), orphan(api, target, "it is gone")?));
+        if is_abandoned && moves::reserved_pvc_name(target).is_none() && target.metadata.deletion_timestamp.is_none() {
+            kept.push((target.metadata.name.clone().unwrap_or_default(), orphan_target_pv(api, target, "it is gone")?));
         }
     }
     Ok(kept)
 }
 
 /// Deletes a target's PV but not its data, which may be all that is left. `why` is the problem with its source.
-fn orphan(api: &Api, target: &PersistentVolume, why: &str) -> anyhow::Result<String> {
+fn orphan_target_pv(api: &Api, target: &PersistentVolume, why: &str) -> anyhow::Result<String> {
     let name = target.metadata.name.as_deref().unwrap_or_default();
     api.delete_uid(&volume_path(name), target.metadata.uid.as_deref().unwrap_or_default())?;
     Ok(format!(
@@ -77,7 +77,7 @@ pub fn with_heartbeat<T>(api: &Api, sources: &[String], work: impl FnOnce() -> T
     let (running, stopped) = mpsc::channel::<()>();
     std::thread::scope(|scope| {
         scope.spawn(move || {
-            while stopped.recv_timeout(HEARTBEAT) == Err(RecvTimeoutError::Timeout) {
+            while stopped.recv_timeout(HEARTBEAT_INTERVAL) == Err(RecvTimeoutError::Timeout) {
                 // If these fail for long, the controller takes over, and this run's next transition fails.
                 let patch = json!({"metadata": {"annotations": {DEADLINE: null}}});
                 sources.iter().for_each(|name| drop(api.merge(&volume_path(name), &patch)));
@@ -102,17 +102,17 @@ impl Job<'_> {
     }
 
     /// Replaces the annotation, or removes it for `None`, unless another run has changed it. `spec` is a patch.
-    fn write(&mut self, state: Option<Move>, spec: &Value) -> anyhow::Result<()> {
+    fn write_state(&mut self, state: Option<Move>, spec: &Value) -> anyhow::Result<()> {
         let path = volume_path(self.source_name());
         let read = |volume: &PersistentVolume| (volume.metadata.uid.clone(), Move::of(volume).and_then(Result::ok));
         let text = state.as_ref().map(|state| json!(state).to_string());
         for attempt in 1.. {
             let live: PersistentVolume = decode(&self.api.get(&path)?)?;
-            ensure!(read(&live) == read(&self.source), TAKEN_OVER);
+            ensure!(read(&live) == read(&self.source), TAKEN_OVER_MESSAGE);
             let metadata = json!({"resourceVersion": live.metadata.resource_version, 
                 "annotations": {MOVE: text, DEADLINE: null}});
             match self.api.merge(&path, &json!({"metadata": metadata, "spec": spec})) {
-                Err(error) if is_conflict(&error) && attempt < ATTEMPTS => continue,
+                Err(error) if is_conflict(&error) && attempt < MAX_CONFLICT_ATTEMPTS => continue,
                 written => self.source = decode(&written?)?,
             }
             break;
@@ -122,17 +122,17 @@ impl Job<'_> {
         Ok(())
     }
 
-    fn enter(&mut self, phase: Phase) -> anyhow::Result<()> {
-        self.write(Some(self.state.entering(phase)), &json!({}))
+    fn set_phase(&mut self, phase: Phase) -> anyhow::Result<()> {
+        self.write_state(Some(self.state.with_phase(phase)), &json!({}))
     }
 
     /// Starts the move or takes it over, and creates its target PV.
     pub fn begin(&mut self, run: &str) -> anyhow::Result<()> {
         run.clone_into(&mut self.state.run);
-        self.enter(Phase::Copying)?;
+        self.set_phase(Phase::Copying)?;
         let path = volume_path(&self.state.target);
         if self.api.find(&path)?.is_none() {
-            self.api.post(VOLUMES, &json!(self.target))?;
+            self.api.post(PV_API_PATH, &json!(self.target))?;
             step_finished("target");
         }
         // This also shows that the controller manager runs, which the switch depends on.
@@ -143,58 +143,61 @@ impl Job<'_> {
 
     /// Keeps new pods from starting.
     pub fn pause(&mut self) -> anyhow::Result<()> {
-        self.enter(Phase::Paused)
+        self.set_phase(Phase::Paused)
     }
 
     /// Lets pods start on the source again.
     pub fn resume(&mut self) -> anyhow::Result<()> {
-        self.enter(Phase::Copying)
+        self.set_phase(Phase::Copying)
     }
 
     /// Checks that the PVC and the target are still there, and returns the state with the new PVC.
-    fn verified(&self) -> anyhow::Result<Move> {
+    fn verified_state(&self) -> anyhow::Result<Move> {
         let claim = self.api.find(&claim_path(&self.key))?.unwrap_or_default();
         let uid = api::volumes::claim_ref(&self.source).and_then(|of| of.uid.as_deref());
         ensure!(uid == Some(api::meta::uid(&claim)) && !api::meta::is_deleting(&claim), "the PVC was deleted");
         let target = self.api.get(&volume_path(&self.state.target))?;
         let is_kept = target["spec"]["persistentVolumeReclaimPolicy"] == "Retain" && !api::meta::is_deleting(&target);
         ensure!(is_kept, "the new PersistentVolume {} is being deleted", self.state.target);
-        let mut state = self.state.entering(Phase::Paused);
-        state.claim = Some(manifests::claim(&claim, &self.state));
+        let mut state = self.state.with_phase(Phase::Paused);
+        state.claim = Some(manifests::replacement_pvc(&claim, &self.state));
         Ok(state)
     }
 
     /// Marks this copy as verified, and makes it commit when the move of the source PV `leader` does.
-    pub fn follow(&mut self, leader: &str) -> anyhow::Result<()> {
-        let mut state = self.verified()?;
+    pub fn commit_with_leader(&mut self, leader: &str) -> anyhow::Result<()> {
+        let mut state = self.verified_state()?;
         state.follows = Some(leader.to_owned());
-        self.write(Some(state), &json!({}))
+        self.write_state(Some(state), &json!({}))
     }
 
     /// Commits the move to the copy. The same write sets `Retain`, so that deleting the PVC cannot delete the source.
     pub fn commit(&mut self) -> anyhow::Result<()> {
-        let (mut state, source) = (self.verified()?, self.api.get(&volume_path(self.source_name()))?);
+        let (mut state, source) = (self.verified_state()?, self.api.get(&volume_path(self.source_name()))?);
         state.policy = source["spec"]["persistentVolumeReclaimPolicy"].as_str().map(str::to_owned);
         state.phase = Phase::Switching;
-        self.write(Some(state), &json!({"persistentVolumeReclaimPolicy": "Retain"}))?;
+        self.write_state(Some(state), &json!({"persistentVolumeReclaimPolicy": "Retain"}))?;
         step_finished("commit");
         Ok(())
     }
 
     /// Marks the source as a stale copy, and has its node delete it on request.
-    pub fn retire(&mut self, delete: bool) -> anyhow::Result<()> {
+    pub fn retire_source(&mut self, delete: bool) -> anyhow::Result<()> {
         let live: PersistentVolume = decode(&self.api.get(&volume_path(self.source_name()))?)?;
-        let retired = self.state.entering(Phase::Moved);
+        let retired = self.state.with_phase(Phase::Moved);
         // The PV controller may have finished the move meanwhile.
         if Move::of(&live).and_then(Result::ok).as_ref() == Some(&retired) {
             self.source = live;
         }
-        self.write(Some(retired), &if delete { json!({"persistentVolumeReclaimPolicy": "Delete"}) } else { json!({}) })
+        self.write_state(
+            Some(retired),
+            &if delete { json!({"persistentVolumeReclaimPolicy": "Delete"}) } else { json!({}) },
+        )
     }
 
     /// Whether the source still belongs to its PVC. Otherwise its node may have deleted it, or be about to.
     pub fn has_claim(&self) -> anyhow::Result<bool> {
-        Ok(objects::bound(self.api, &self.key)?.is_some_and(|(claim, volume)| {
+        Ok(objects::bound_pvc_and_pv(self.api, &self.key)?.is_some_and(|(claim, volume)| {
             claim.metadata.deletion_timestamp.is_none() && volume.metadata.uid == self.source.metadata.uid
         }))
     }
@@ -202,27 +205,27 @@ impl Job<'_> {
     /// Fails unless the source is bound, and its node confirms that it has the current data.
     fn confirm_source(&self) -> anyhow::Result<()> {
         ensure!(self.has_claim()?, "its PVC was deleted");
-        objects::record(self.api, self.source_node(), self.source_name())
+        objects::refresh_node_record(self.api, self.source_node(), self.source_name())
     }
 
     /// Forgets the move, and has the target's node delete the partial copy. If the target `may_have_data` and the source
     /// cannot be confirmed, the copy is kept, and a message is returned.
     pub fn abort(&mut self, may_have_data: bool) -> anyhow::Result<Option<String>> {
-        self.enter(Phase::Aborting)?;
+        self.set_phase(Phase::Aborting)?;
         let (path, mut kept) = (volume_path(&self.state.target), None);
-        if let Some(target) = find::<PersistentVolume>(self.api, &path)?.filter(moves::is_incoming) {
+        if let Some(target) = find::<PersistentVolume>(self.api, &path)?.filter(moves::is_move_target) {
             let is_retained = json!(target.spec)["persistentVolumeReclaimPolicy"] == "Retain";
             if may_have_data
                 && is_retained
                 && let Err(error) = self.confirm_source()
             {
-                kept = Some(orphan(self.api, &target, &format!("{error:#}"))?);
+                kept = Some(orphan_target_pv(self.api, &target, &format!("{error:#}"))?);
             } else if target.metadata.deletion_timestamp.is_none() {
                 let deleted = self.api.merge(&path, &json!({"spec": {"persistentVolumeReclaimPolicy": "Delete"}}));
                 deleted.context("failed to discard the partial copy")?;
             }
             step_finished("discard");
         }
-        self.write(None, &json!({})).map(|()| kept)
+        self.write_state(None, &json!({})).map(|()| kept)
     }
 }

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use anyhow::{Context as _, anyhow, bail};
 use api::meta;
-use local_volumes::moves::INCOMING;
+use local_volumes::moves::MOVE_SOURCE_ANNOTATION;
 use local_volumes::switch::{ACCEPTED, Step, next};
 use serde_json::json;
 
@@ -20,11 +20,11 @@ const MAX_DELETIONS: usize = 5;
 /// Takes a job from `Switching` to the point where pods can use the target.
 pub fn run(job: &Job<'_>) -> anyhow::Result<()> {
     print_progress(&format!("{}: replacing the PVC", job.key));
-    supersede(job)?;
+    mark_source_stale(job)?;
     let (mut last_error, mut deletions) = (None, 0);
     let switched = objects::wait(TIMEOUT, "the new PVC to be bound", || {
         loop {
-            let step = advance(job, deletions < MAX_DELETIONS).map_err(|error| {
+            let step = run_next_step(job, deletions < MAX_DELETIONS).map_err(|error| {
                 if last_error.is_none() && !state::is_conflict(&error) {
                     print_progress(&format!("warning: {error:#}; retrying"));
                 }
@@ -47,11 +47,11 @@ pub fn run(job: &Job<'_>) -> anyhow::Result<()> {
 }
 
 /// Makes the source's node record that its copy is stale, so that no restore can start pods on it.
-fn supersede(job: &Job<'_>) -> anyhow::Result<()> {
+fn mark_source_stale(job: &Job<'_>) -> anyhow::Result<()> {
     let (node, volume, mut last_error) = (job.source_node(), job.source_name(), None);
     let is_gone = |path: &str| job.api.find(path).is_ok_and(|found| found.is_none());
     let recorded = objects::wait(TIMEOUT, &format!("node {node} to record that its copy is stale"), || {
-        last_error = objects::record(job.api, node, volume).err();
+        last_error = objects::refresh_node_record(job.api, node, volume).err();
         Ok((last_error.is_none() || is_gone(&format!("/api/v1/nodes/{node}")) || is_gone(&volume_path(volume)))
             .then_some(()))
     });
@@ -59,7 +59,7 @@ fn supersede(job: &Job<'_>) -> anyhow::Result<()> {
 }
 
 /// Takes one step. Unless `requires_class` is set, a PVC of any class is accepted.
-fn advance(job: &Job<'_>, requires_class: bool) -> anyhow::Result<Step> {
+fn run_next_step(job: &Job<'_>, requires_class: bool) -> anyhow::Result<Step> {
     let (api, state) = (job.api, &job.state);
     let (claim_path, target_path) = (claim_path(&job.key), volume_path(&state.target));
     let (target, claim) = (api.get(&target_path)?, api.find(&claim_path)?);
@@ -96,11 +96,11 @@ fn advance(job: &Job<'_>, requires_class: bool) -> anyhow::Result<Step> {
                 "annotations": {ACCEPTED: state.target}});
             api.merge(&claim_path, &json!({"metadata": metadata}))?;
             // Without this, a PVC that is deleted at once leaves an orphaned volume.
-            if let Err(error) = objects::record(api, &state.node, &state.target) {
+            if let Err(error) = objects::refresh_node_record(api, &state.node, &state.target) {
                 print_progress(&format!("warning: node {} records the new PVC later: {error:#}", state.node));
             }
             pods::delete_misplaced(api, &job.key, &state.node)?;
-            let metadata = json!({"resourceVersion": version, "annotations": {INCOMING: null}});
+            let metadata = json!({"resourceVersion": version, "annotations": {MOVE_SOURCE_ANNOTATION: null}});
             let spec = json!({"persistentVolumeReclaimPolicy": state.policy.as_deref().unwrap_or("Retain")});
             api.merge(&target_path, &json!({"metadata": metadata, "spec": spec}))?;
         }

@@ -4,8 +4,8 @@ use std::net::IpAddr;
 
 use anyhow::{Context as _, bail, ensure};
 
-use super::moves::Moves;
-use super::record::Record;
+use super::moves::AddressMapping;
+use super::record::AddressRecord;
 
 /// The node's role, which determines whether its address can change.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -36,7 +36,7 @@ pub struct Node {
 #[derive(Clone, Copy, Debug)]
 pub enum Request<'a> {
     /// kube-certs acts unprompted. It replaces only a worker's detected addresses, once the host has lost them.
-    Automatic(Option<&'a Record>),
+    Automatic(Option<&'a AddressRecord>),
     /// The operator, who may specify addresses. Other addresses are replaced if the host no longer has them.
     Command(&'a [IpAddr]),
 }
@@ -72,12 +72,12 @@ fn check_permitted(node: &Node, request: Request<'_>, old: IpAddr) -> anyhow::Re
 }
 
 /// `assigned` are the host's addresses. `detect` finds the replacement for an address that is gone.
-pub fn decide(
+pub fn choose_new_addresses(
     node: &Node,
     request: Request<'_>,
     assigned: &[IpAddr],
     detect: impl Fn(IpAddr) -> anyhow::Result<IpAddr>,
-) -> anyhow::Result<Moves> {
+) -> anyhow::Result<AddressMapping> {
     let given: &[IpAddr] = if let Request::Command(given) = request { given } else { &[] };
     let of_family = |all: &[IpAddr], like: IpAddr| all.iter().copied().find(|ip| ip.is_ipv4() == like.is_ipv4());
     for &ip in given {
@@ -130,7 +130,7 @@ mod tests {
         let assigned = ips(assigned);
         let detect =
             |old: IpAddr| assigned.iter().copied().rfind(|ip| ip.is_ipv4() == old.is_ipv4()).context("no route");
-        match (decide(node, request, &assigned, detect), expected) {
+        match (choose_new_addresses(node, request, &assigned, detect), expected) {
             (Ok(moves), Ok(expected)) => assert_eq!(moves.to_string(), expected),
             (Err(error), Err(expected)) => assert!(format!("{error:#}").contains(expected), "{error:#}"),
             (found, _) => panic!("{found:?} instead of {expected:?}"),
@@ -140,7 +140,7 @@ mod tests {
     #[test]
     fn a_worker_follows_only_an_address_that_was_detected_and_is_gone() {
         let (worker, detected, pinned) =
-            (node(Role::Worker, OLD), Record::default(), Record { pinned: ips(OLD), former: Vec::new() });
+            (node(Role::Worker, OLD), AddressRecord::default(), AddressRecord { pinned: ips(OLD), former: Vec::new() });
         check(&worker, Request::Automatic(Some(&detected)), NEW, Ok(MOVED));
         check(&worker, Request::Automatic(Some(&detected)), "", Err("no route"));
         check(&worker, Request::Automatic(Some(&pinned)), NEW, Err("is pinned"));
@@ -153,7 +153,7 @@ mod tests {
     #[test]
     fn each_ip_family_changes_by_itself() {
         let (worker, record) =
-            (node(Role::Worker, "192.0.2.1 fd00::1"), Record { pinned: ips(OLD), former: Vec::new() });
+            (node(Role::Worker, "192.0.2.1 fd00::1"), AddressRecord { pinned: ips(OLD), former: Vec::new() });
         check(&worker, Request::Automatic(Some(&record)), "192.0.2.1 fd00::2", Ok("fd00::1 to fd00::2"));
         check(&worker, Request::Automatic(Some(&record)), "192.0.2.2 fd00::2", Err("is pinned"));
         check(&worker, Request::Command(&ips(NEW)), "192.0.2.1 192.0.2.2 fd00::1", Ok(MOVED));
@@ -162,7 +162,7 @@ mod tests {
     #[test]
     fn a_control_plane_moves_only_alone_and_on_request() {
         let (only, several) = (node(Role::OnlyControlPlane, OLD), node(Role::OneOfSeveralControlPlanes, OLD));
-        let automatic = Record::default();
+        let automatic = AddressRecord::default();
         let automatic = Request::Automatic(Some(&automatic));
         check(&only, automatic, NEW, Err("run `kubeadm change-address`"));
         check(&only, Request::Command(&[]), NEW, Ok(MOVED));

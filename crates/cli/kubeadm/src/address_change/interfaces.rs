@@ -27,7 +27,7 @@ pub fn assigned() -> anyhow::Result<Vec<IpAddr>> {
 ///
 /// A worker's primary address must reach the API. Otherwise, a worker whose cluster interface comes up late would move to
 /// the interface with the default route.
-pub fn detect(node: &Node, former: IpAddr) -> anyhow::Result<IpAddr> {
+pub fn detect_replacement(node: &Node, former: IpAddr) -> anyhow::Result<IpAddr> {
     if node.role != Role::Worker || node.addresses.first() != Some(&former) {
         return daemon::flags::own_address(former.is_ipv6(), None);
     }

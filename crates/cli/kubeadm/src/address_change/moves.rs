@@ -12,33 +12,33 @@ use serde_json::{Map, Value, json};
 
 /// The new address for each old one.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Moves(BTreeMap<IpAddr, IpAddr>);
+pub struct AddressMapping(BTreeMap<IpAddr, IpAddr>);
 
-impl FromIterator<(IpAddr, IpAddr)> for Moves {
+impl FromIterator<(IpAddr, IpAddr)> for AddressMapping {
     /// Skips pairs that are equal or of different IP families.
     fn from_iter<T: IntoIterator<Item = (IpAddr, IpAddr)>>(pairs: T) -> Self {
         Self(pairs.into_iter().filter(|(old, new)| old != new && old.is_ipv4() == new.is_ipv4()).collect())
     }
 }
 
-impl fmt::Display for Moves {
+impl fmt::Display for AddressMapping {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(&Vec::from_iter(self.0.iter().map(|(old, new)| format!("{old} to {new}"))).join(" and "))
     }
 }
 
 /// Whether a character can be part of an address, a host name or an address range.
-fn is_in_word(c: char) -> bool {
+fn is_address_char(c: char) -> bool {
     c.is_alphanumeric() || ".:-_".contains(c)
 }
 
-impl Moves {
+impl AddressMapping {
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
 
     /// Returns the addresses that are replaced.
-    pub fn former(&self) -> Vec<IpAddr> {
+    pub fn old_addresses(&self) -> Vec<IpAddr> {
         self.0.keys().copied().collect()
     }
 
@@ -49,8 +49,8 @@ impl Moves {
             None => word.to_owned(),
         };
         let mut result = String::with_capacity(text.len());
-        for piece in text.split_inclusive(|c| !is_in_word(c)) {
-            let word = piece.trim_end_matches(|c| !is_in_word(c));
+        for piece in text.split_inclusive(|c| !is_address_char(c)) {
+            let word = piece.trim_end_matches(|c| !is_address_char(c));
             if word.parse::<IpAddr>().is_ok() {
                 result += &replace(word);
             } else {
@@ -64,7 +64,7 @@ impl Moves {
     /// Rewrites a private file, if it exists and has any of the addresses.
     pub fn apply_to_file(&self, path: &Path) -> anyhow::Result<()> {
         let Some(text) = files::read(path)? else { return Ok(()) };
-        files::ensure(path, &self.apply(&text), files::PRIVATE).map(drop)
+        files::write_if_changed(path, &self.apply(&text), files::PRIVATE).map(drop)
     }
 
     /// Rewrites the configuration of every release in `releases`, so that a rollback keeps the new addresses.
@@ -114,12 +114,12 @@ mod tests {
 
     use super::*;
 
-    fn moves(pairs: &[(&str, &str)]) -> Moves {
+    fn moves(pairs: &[(&str, &str)]) -> AddressMapping {
         let ip = |text: &str| text.parse::<IpAddr>().expect("an address");
         pairs.iter().map(|(old, new)| (ip(old), ip(new))).collect()
     }
 
-    fn both_families() -> Moves {
+    fn both_families() -> AddressMapping {
         moves(&[("10.0.0.1", "10.0.0.20"), ("fd00::1", "fd00::20")])
     }
 

@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 
 /// How a node got its addresses. Nodes that an earlier release set up have no record.
 #[derive(Clone, Debug, Default, PartialEq, Deserialize, Serialize)]
-pub struct Record {
+pub struct AddressRecord {
     /// The addresses that the user specified. The node's other addresses were detected.
     pub pinned: Vec<IpAddr>,
     /// The addresses that the last change replaced.
@@ -17,7 +17,7 @@ pub struct Record {
     pub former: Vec<IpAddr>,
 }
 
-impl Record {
+impl AddressRecord {
     /// Reads the record, if the file exists.
     pub fn load(path: impl AsRef<Path>) -> anyhow::Result<Option<Self>> {
         let path = path.as_ref();
@@ -37,15 +37,17 @@ mod tests {
     #[test]
     fn a_missing_or_damaged_record_does_not_mean_that_nothing_is_pinned() -> anyhow::Result<()> {
         let dir = tempfile::tempdir()?;
-        let (path, record) =
-            (dir.path().join("addresses.json"), Record { pinned: vec!["192.0.2.1".parse()?], former: Vec::new() });
-        assert_eq!(Record::load(&path)?, None);
+        let (path, record) = (
+            dir.path().join("addresses.json"),
+            AddressRecord { pinned: vec!["192.0.2.1".parse()?], former: Vec::new() },
+        );
+        assert_eq!(AddressRecord::load(&path)?, None);
         record.save(&path)?;
-        assert_eq!(Record::load(&path)?.as_ref(), Some(&record));
+        assert_eq!(AddressRecord::load(&path)?.as_ref(), Some(&record));
         std::fs::write(&path, r#"{"pinned": ["192.0.2.1"], "fromALaterRelease": 1}"#)?;
-        assert_eq!(Record::load(&path)?, Some(record));
+        assert_eq!(AddressRecord::load(&path)?, Some(record));
         std::fs::write(&path, "{}")?;
-        assert!(Record::load(&path).is_err());
+        assert!(AddressRecord::load(&path).is_err());
         Ok(())
     }
 }

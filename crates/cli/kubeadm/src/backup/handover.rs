@@ -10,7 +10,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use anyhow::{Context as _, ensure};
-use backup_storage::handover::{self, Offer, Ticket};
+use backup_storage::handover::{self, BackupOffer, TransferTicket};
 use host_setup::rest::{Api, SECRETS};
 use host_setup::{files, system};
 use jiff::{SignedDuration, Timestamp};
@@ -23,14 +23,14 @@ use crate::removal::RemainingServer;
 use crate::shared_keys::{self, Files};
 
 pub const SECRET: &str = "kubeadm-backup-handover";
-const TICKET: &str = "ticket";
+const TICKET_DATA_KEY: &str = "ticket";
 const UNIT: &str = "kube-backup-receive";
 /// How long `reset` waits for a node to connect.
 const ACCEPT_TIMEOUT: Duration = Duration::from_secs(30);
 /// An older Secret was left by a `reset` that was killed.
 const MAX_AGE: SignedDuration = SignedDuration::from_mins(10);
 /// The keys are at the start of an archive.
-const SEARCHED_BYTES: u64 = 1 << 20;
+const KEY_SEARCH_BYTES: u64 = 1 << 20;
 /// A shorter key file is damaged, and could match anything.
 const MIN_KEY_BYTES: usize = 100;
 
@@ -40,11 +40,11 @@ fn encryption_key() -> anyhow::Result<String> {
 }
 
 /// Lists the entries of `directories` that contain one of the `keys`. Backups of other clusters do not.
-fn containing_keys(keys: &[String], directories: &[&Path]) -> Vec<PathBuf> {
+fn backups_with_keys(keys: &[String], directories: &[&Path]) -> Vec<PathBuf> {
     let has_key = |file: &PathBuf| {
         let mut start = Vec::new();
         // After a read error, the bytes that were read are still searched.
-        let _ = File::open(file).and_then(|file| file.take(SEARCHED_BYTES).read_to_end(&mut start));
+        let _ = File::open(file).and_then(|file| file.take(KEY_SEARCH_BYTES).read_to_end(&mut start));
         let start = String::from_utf8_lossy(&start);
         keys.iter().any(|key| key.len() >= MIN_KEY_BYTES && start.contains(key))
     };
@@ -54,8 +54,8 @@ fn containing_keys(keys: &[String], directories: &[&Path]) -> Vec<PathBuf> {
 }
 
 /// Adds the fleet key to the backups: it signs orders that every host runs as root, and no backup has it.
-fn to_move(keys: &[String], directories: &[&Path], fleet_key: &Path) -> Vec<PathBuf> {
-    let mut all = containing_keys(keys, directories);
+fn files_to_transfer(keys: &[String], directories: &[&Path], fleet_key: &Path) -> Vec<PathBuf> {
+    let mut all = backups_with_keys(keys, directories);
     all.extend(fleet_key.symlink_metadata().is_ok_and(|it| it.is_file()).then(|| fleet_key.to_owned()));
     all
 }
@@ -64,11 +64,11 @@ fn to_move(keys: &[String], directories: &[&Path], fleet_key: &Path) -> Vec<Path
 pub fn send(host: &Host) -> anyhow::Result<()> {
     let names = host.secrets().into_iter().filter(|name| name.starts_with("pki/") && name.ends_with(".key"));
     let keys = Vec::from_iter(names.filter_map(|name| files::text(paths::etc(&name)).ok()));
-    let backups = to_move(&keys, &[SNAPSHOTS, BACKUPS].map(Path::new), fleet::KEY.as_ref());
+    let backups = files_to_transfer(&keys, &[SNAPSHOTS, BACKUPS].map(Path::new), fleet::SIGNING_KEY_PATH.as_ref());
     let Some(remaining) = (!backups.is_empty()).then(|| RemainingServer::of(host, host.name()).ok()).flatten() else {
         return Ok(());
     };
-    let receiver = offer(host, &remaining, &backups).with_context(|| {
+    let receiver = offer_backups(host, &remaining, &backups).with_context(|| {
         format!(
             "this host keeps the keys of a running cluster, because its backups could not be moved (check \
              `journalctl -u {UNIT}` on the other control-plane nodes). Move {SNAPSHOTS} and {BACKUPS} there yourself"
@@ -78,12 +78,12 @@ pub fn send(host: &Host) -> anyhow::Result<()> {
         files::remove(path)?;
         println!("[backup] moved {} to {BACKUPS} on {receiver}", path.display());
     }
-    schedule::Status::forget(&schedule::series(host)?)
+    schedule::Status::remove_file(&schedule::backup_series(host)?)
 }
 
-fn offer(host: &Host, remaining: &RemainingServer, backups: &[PathBuf]) -> anyhow::Result<String> {
-    let offer = Offer::new(host.name(), listen(host, remaining.at)?, backups)?;
-    let ticket = Files::from([(TICKET.to_owned(), json!(offer.ticket).to_string())]);
+fn offer_backups(host: &Host, remaining: &RemainingServer, backups: &[PathBuf]) -> anyhow::Result<String> {
+    let offer = BackupOffer::new(host.name(), listen(host, remaining.at)?, backups)?;
+    let ticket = Files::from([(TICKET_DATA_KEY.to_owned(), json!(offer.ticket).to_string())]);
     let path = format!("{SECRETS}/{SECRET}");
     remaining.api.delete(&path)?;
     remaining.api.post(SECRETS, &shared_keys::encrypt(SECRET, &ticket, &encryption_key()?))?;
@@ -133,8 +133,8 @@ pub fn receive_if_offered(api: &Api, last_uid: &mut Value) -> anyhow::Result<()>
 /// Fetches the backups that are on offer.
 pub fn receive(host: &Host) -> anyhow::Result<()> {
     let Some(secret) = host.api()?.find(&format!("{SECRETS}/{SECRET}"))? else { return Ok(()) };
-    let text = shared_keys::decrypt(&secret, &encryption_key()?)?.remove(TICKET).unwrap_or_default();
-    let ticket: Ticket = serde_json::from_str(&text)?;
+    let text = shared_keys::decrypt(&secret, &encryption_key()?)?.remove(TICKET_DATA_KEY).unwrap_or_default();
+    let ticket: TransferTicket = serde_json::from_str(&text)?;
     let disk = nix::sys::statvfs::statvfs(BACKUPS).context(BACKUPS)?;
     // The store may be on the same disk.
     ensure!(
@@ -160,7 +160,7 @@ mod tests {
             files::write(&dir.path().join(name), &format!("header\0{text}\0"), files::PRIVATE)?;
         }
         std::os::unix::fs::symlink("own.tar", dir.path().join("latest"))?;
-        let mut found = containing_keys(&[String::new(), key], &[dir.path(), &dir.path().join("missing")]);
+        let mut found = backups_with_keys(&[String::new(), key], &[dir.path(), &dir.path().join("missing")]);
         found.sort();
         assert_eq!(found, ["own.tar", "set"].map(|name| dir.path().join(name)));
         Ok(())
@@ -170,10 +170,10 @@ mod tests {
     fn the_fleet_key_is_handed_over_even_without_a_backup() -> anyhow::Result<()> {
         let (leaving, remaining) = (tempfile::tempdir()?, tempfile::tempdir()?);
         let key = leaving.path().join("fleet.key");
-        assert!(to_move(&[], &[], &key).is_empty());
+        assert!(files_to_transfer(&[], &[], &key).is_empty());
         files::write(&key, "signs orders", files::PRIVATE)?;
-        let paths = to_move(&[], &[], &key);
-        let offer = Offer::new("cp-2", TcpListener::bind("127.0.0.1:0")?, &paths)?;
+        let paths = files_to_transfer(&[], &[], &key);
+        let offer = BackupOffer::new("cp-2", TcpListener::bind("127.0.0.1:0")?, &paths)?;
         let ticket = offer.ticket.clone();
         std::thread::scope(|scope| {
             scope.spawn(|| offer.serve(ACCEPT_TIMEOUT));

@@ -13,7 +13,7 @@ use serde_json::Value;
 use super::{SNAPSHOT, verify};
 use crate::config::Host;
 use crate::lease_store;
-use crate::members::Members;
+use crate::members::StoreMembership;
 use crate::paths::{BACKUPS, SNAPSHOTS};
 use crate::shared_keys::Files;
 
@@ -28,9 +28,9 @@ const SA_ROTATION: &str = "/secrets/kube-system/kubeadm-sa";
 /// The Secrets from which a control-plane node would take the backup's keys.
 const KEY_SECRETS: [&str; 3] = [SA_ROTATION, "/secrets/kube-system/kubeadm-ca", "/secrets/kube-system/kubeadm-certs"];
 
-const ROTATED: [&str; 4] = ["pki/ca.crt", "pki/ca.key", "pki/sa.pub", "pki/sa.key"];
+const ROTATED_KEY_FILES: [&str; 4] = ["pki/ca.crt", "pki/ca.key", "pki/sa.pub", "pki/sa.key"];
 /// No rotation replaces this key, so it identifies a cluster.
-const IDENTITY: &str = "pki/front-proxy-ca.key";
+const CLUSTER_IDENTITY_FILE: &str = "pki/front-proxy-ca.key";
 
 /// A write to the restored store. It is skipped if the key has changed since the backup, as in a surviving external etcd.
 pub struct Change {
@@ -52,7 +52,7 @@ impl BackupState {
     fn read(archive: &Path, files: Files, prefix: &str) -> anyhow::Result<Self> {
         let revisions = verify::revisions(archive, SNAPSHOT)?;
         let revision = revisions.last().map(|(revision, _)| revision.to_vec()).unwrap_or_default();
-        let objects = verify::current(revisions)?.into_iter().filter_map(|(key, value)| {
+        let objects = verify::current_values(revisions)?.into_iter().filter_map(|(key, value)| {
             let key = str::from_utf8(&key).ok()?.strip_prefix(prefix)?;
             let is_needed = [CONFIG, CUTOFFS, NODES, TOKENS].iter().chain(&KEY_SECRETS).any(|it| key.starts_with(it));
             is_needed.then(|| (key.to_owned(), value.to_vec()))
@@ -65,7 +65,7 @@ impl BackupState {
         self.objects.get(key).and_then(|value| serde_json::from_slice(value).ok()).unwrap_or_default()
     }
 
-    fn change(&self, key: &str, after: Option<&Value>) -> Change {
+    fn store_write(&self, key: &str, after: Option<&Value>) -> Change {
         let after = after.map(|object| object.to_string().into_bytes());
         Change { key: key.to_owned(), before: self.objects.get(key).cloned(), after }
     }
@@ -76,15 +76,15 @@ impl BackupState {
 }
 
 /// Returns the changes to the store of `backup`, and replaces those of its `keys` that were rotated since.
-pub fn since(host: &Host, backup: &Path, keys: &mut Files) -> anyhow::Result<Vec<Change>> {
-    let taken = |archive: &Path| super::entry(archive, SNAPSHOT, |entry| Ok(entry.header().mtime()?)).ok();
-    let (Some(time), prefix) = (taken(backup), lease_store::prefix(host)) else { return Ok(Vec::new()) };
+pub fn revocations_since(host: &Host, backup: &Path, keys: &mut Files) -> anyhow::Result<Vec<Change>> {
+    let taken = |archive: &Path| super::read_archive_entry(archive, SNAPSHOT, |entry| Ok(entry.header().mtime()?)).ok();
+    let (Some(time), prefix) = (taken(backup), lease_store::key_prefix(host)) else { return Ok(Vec::new()) };
     let mut later = Vec::new();
     for directory in [SNAPSHOTS, BACKUPS] {
         let archives = super::list(directory).into_iter().map(|name| Path::new(directory).join(name));
         for archive in archives.filter(|it| it != backup && super::is_archive(it) && taken(it) >= Some(time)) {
             let read = super::open(&archive).and_then(|(_, files)| {
-                (files.get(IDENTITY) == keys.get(IDENTITY))
+                (files.get(CLUSTER_IDENTITY_FILE) == keys.get(CLUSTER_IDENTITY_FILE))
                     .then(|| BackupState::read(&archive, files, &prefix))
                     .transpose()
             });
@@ -139,18 +139,18 @@ fn removed_nodes(restored: &BackupState, later: &[BackupState], own: &str, now: 
             }
             let (node, is_worker) = (format!("{NODES}{name}"), config["data"][format!("server.{name}")].is_null());
             if is_worker && restored.objects.contains_key(&node) && !saved.objects.contains_key(&node) {
-                changes.push(restored.change(&node, None));
+                changes.push(restored.store_write(&node, None));
             }
         }
     }
-    changes.extend((merged != restored.object(CUTOFFS)).then(|| restored.change(CUTOFFS, Some(&merged))));
+    changes.extend((merged != restored.object(CUTOFFS)).then(|| restored.store_write(CUTOFFS, Some(&merged))));
     changes
 }
 
 fn deleted_tokens(restored: &BackupState, later: &[BackupState]) -> Vec<Change> {
     let is_deleted = |key: &&String| later.iter().any(|saved| !saved.objects.contains_key(*key));
     let tokens = restored.objects.keys().filter(|key| key.starts_with(TOKENS));
-    tokens.filter(is_deleted).map(|key| restored.change(key, None)).collect()
+    tokens.filter(is_deleted).map(|key| restored.store_write(key, None)).collect()
 }
 
 /// Returns the keys after the last finished rotation. A backup of another epoch may have older keys, from a restore.
@@ -158,21 +158,22 @@ fn rotated_keys(restored: &BackupState, later: &[BackupState]) -> Option<(Files,
     let mut config = restored.object(CONFIG);
     let epoch = config["data"]["epoch"].as_str()?;
     let last = later.iter().find(|saved| saved.object(CONFIG)["data"]["epoch"] == epoch && !saved.is_rotating())?;
-    if ROTATED.iter().all(|name| last.files[*name] == restored.files[*name]) {
+    if ROTATED_KEY_FILES.iter().all(|name| last.files[*name] == restored.files[*name]) {
         return None;
     }
     // Workers trust the CA in this ConfigMap as soon as the API server answers.
     config["data"]["ca.crt"] = last.files["pki/ca.crt"].clone().into();
     let secrets = KEY_SECRETS.iter().filter(|key| restored.objects.contains_key(**key));
-    let changes = secrets.map(|key| restored.change(key, None)).chain([restored.change(CONFIG, Some(&config))]);
-    Some((ROTATED.map(|name| (name.to_owned(), last.files[name].clone())).into(), changes.collect()))
+    let changes =
+        secrets.map(|key| restored.store_write(key, None)).chain([restored.store_write(CONFIG, Some(&config))]);
+    Some((ROTATED_KEY_FILES.map(|name| (name.to_owned(), last.files[name].clone())).into(), changes.collect()))
 }
 
 /// Writes the changes to the store, before an API server runs.
 pub fn apply(host: &Host, changes: &[Change]) -> anyhow::Result<()> {
-    let mut store = Members::of(host)?;
+    let mut store = StoreMembership::of(host)?;
     for Change { key, before, after } in changes {
-        let key = lease_store::prefix(host) + key;
+        let key = lease_store::key_prefix(host) + key;
         if store.value(&key)? == *before {
             store.set(&key, after.as_deref())?;
             println!("[control-plane] {} {key}", if after.is_some() { "updated" } else { "deleted" });
@@ -192,7 +193,7 @@ mod tests {
         let cutoffs = (!cutoffs.is_null()).then(|| (CUTOFFS, json!({"kind": "ConfigMap", "data": cutoffs})));
         let objects = others.iter().map(|key| (*key, json!({}))).chain([(CONFIG, config)]).chain(cutoffs);
         BackupState {
-            files: ROTATED.map(|name| (name.to_owned(), key.to_owned())).into(),
+            files: ROTATED_KEY_FILES.map(|name| (name.to_owned(), key.to_owned())).into(),
             objects: objects.map(|(key, object)| (key.to_owned(), object.to_string().into_bytes())).collect(),
             ..BackupState::default()
         }

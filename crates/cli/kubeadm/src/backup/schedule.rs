@@ -4,7 +4,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use anyhow::{Context as _, bail, ensure};
-use backup_storage::series::Series;
+use backup_storage::series::BackupSeries;
 use backup_storage::settings::{self, Settings};
 use host_setup::files::{self, PRIVATE};
 use host_setup::rest::Api;
@@ -20,12 +20,12 @@ use crate::paths::BACKUPS;
 
 pub const SERVICE: &str = "kube-backup.service";
 const TIMER: &str = "kube-backup.timer";
-const ENABLED: &str = "/etc/systemd/system/timers.target.wants/kube-backup.timer";
+const TIMER_ENABLED_LINK: &str = "/etc/systemd/system/timers.target.wants/kube-backup.timer";
 /// Tells control-plane nodes that join or are restored whether to enable the timer. Without it they do.
 const DEFAULT_CONFIG_MAP: &str = "kubeadm-backups";
 /// How long a command waits for kube-certs to cache the cluster's epoch, and then for the first backup.
 const EPOCH_TIMEOUT: Duration = Duration::from_secs(30);
-const FIRST_TIMEOUT: &str = "2m";
+const FIRST_BACKUP_TIMEOUT: &str = "2m";
 
 pub fn set_cluster_default(api: &Api, is_enabled: bool) -> anyhow::Result<()> {
     let map = json!({"apiVersion": "v1", "kind": "ConfigMap", "metadata": {"name": DEFAULT_CONFIG_MAP, "namespace": "kube-system"},
@@ -47,7 +47,7 @@ pub fn apply_cluster_default(api: &Api) -> anyhow::Result<()> {
 pub fn predates_timer(host: &Host) -> bool {
     host.is_control_plane
         && enabled_since().is_none()
-        && !series(host).is_ok_and(|series| Status::path(&series).exists())
+        && !backup_series(host).is_ok_and(|series| Status::path(&series).exists())
         && !matches!(host.api().and_then(|api| cluster_default(&api)), Ok(Some(_)))
 }
 
@@ -56,7 +56,7 @@ pub fn enable() -> anyhow::Result<()> {
 }
 
 /// Runs the service now, unless the timer is disabled or this epoch already has a backup.
-pub fn take_first(host: &Host) -> anyhow::Result<()> {
+pub fn take_first_backup(host: &Host) -> anyhow::Result<()> {
     if enabled_since().is_none() || systemctl("is-active", &[CERTS_UNIT]).is_err() {
         return Ok(());
     }
@@ -67,8 +67,8 @@ pub fn take_first(host: &Host) -> anyhow::Result<()> {
         );
         Ok(())
     })?;
-    if Status::read(&series(host)?).last_success.is_none() {
-        system::run("timeout", &[FIRST_TIMEOUT, "systemctl", "start", SERVICE])
+    if Status::read(&backup_series(host)?).last_success.is_none() {
+        system::run("timeout", &[FIRST_BACKUP_TIMEOUT, "systemctl", "start", SERVICE])
             .context("the first scheduled backup did not finish (check `journalctl -u kube-backup`)")?;
     }
     Ok(())
@@ -84,13 +84,13 @@ pub fn disable() -> anyhow::Result<()> {
 }
 
 fn enabled_since() -> Option<Timestamp> {
-    Path::new(ENABLED).symlink_metadata().ok()?.modified().ok()?.try_into().ok()
+    Path::new(TIMER_ENABLED_LINK).symlink_metadata().ok()?.modified().ok()?.try_into().ok()
 }
 
-pub fn series(host: &Host) -> anyhow::Result<Series> {
+pub fn backup_series(host: &Host) -> anyhow::Result<BackupSeries> {
     let epoch = ClusterState::cached()?.epoch;
     ensure!(!epoch.is_empty(), "this node has not synced with its cluster: check `journalctl -u kube-certs`");
-    Ok(Series::scheduled(host.name(), &epoch))
+    Ok(BackupSeries::scheduled(host.name(), &epoch))
 }
 
 #[derive(Default, Deserialize, Serialize)]
@@ -102,23 +102,23 @@ pub struct Status {
 }
 
 impl Status {
-    fn path(series: &Series) -> PathBuf {
+    fn path(series: &BackupSeries) -> PathBuf {
         Path::new(BACKUPS).join(format!(".{}.json", series.prefix()))
     }
 
-    pub fn read(series: &Series) -> Self {
+    pub fn read(series: &BackupSeries) -> Self {
         files::text(Self::path(series)).ok().and_then(|text| serde_json::from_str(&text).ok()).unwrap_or_default()
     }
 
-    pub fn write(&self, series: &Series) -> anyhow::Result<()> {
+    pub fn write(&self, series: &BackupSeries) -> anyhow::Result<()> {
         files::write(&Self::path(series), &json!(self).to_string(), PRIVATE)
     }
 
-    pub fn forget(series: &Series) -> anyhow::Result<()> {
+    pub fn remove_file(series: &BackupSeries) -> anyhow::Result<()> {
         files::remove(Self::path(series))
     }
 
-    fn evaluate(&self, enabled: Timestamp, max_age: Duration, now: Timestamp) -> anyhow::Result<String> {
+    fn check_freshness(&self, enabled: Timestamp, max_age: Duration, now: Timestamp) -> anyhow::Result<String> {
         if let Some(error) = &self.error {
             bail!("the last scheduled backup failed: {error}");
         }
@@ -137,7 +137,7 @@ impl Status {
 /// Returns when the last run succeeded or, before that, when the timer was enabled. `None` if it is disabled.
 pub fn last_success(host: &Host) -> Option<Timestamp> {
     let enabled = enabled_since().filter(|_| host.is_control_plane)?;
-    Some(Status::read(&series(host).ok()?).last_success.unwrap_or(enabled))
+    Some(Status::read(&backup_series(host).ok()?).last_success.unwrap_or(enabled))
 }
 
 /// The `Backups` check of `kubeadm doctor`.
@@ -148,13 +148,13 @@ pub fn check(host: &Host) -> anyhow::Result<String> {
     let Some(enabled) = enabled_since() else {
         return Ok("skipped: not scheduled; to turn them on, run `kubeadm scheduled-backups enable`".to_owned());
     };
-    let (settings, series) = (Settings::read(settings::PATH.as_ref())?, series(host)?);
+    let (settings, series) = (Settings::read(settings::PATH.as_ref())?, backup_series(host)?);
     if let Some(s3) = &settings.s3 {
         backup_storage::s3::Folder::new(s3)?;
         backup_storage::encryption::recipients(&s3.recipients)?;
     }
     let status = Status::read(&series);
-    let summary = status.evaluate(enabled, settings.max_age(), Timestamp::now())?;
+    let summary = status.check_freshness(enabled, settings.max_age(), Timestamp::now())?;
     // A run that was killed, or found the disk full, could not record its error.
     ensure!(systemctl("is-failed", &[SERVICE]).is_err(), "{SERVICE} failed");
     systemctl("is-active", &[TIMER]).with_context(|| format!("{TIMER} is not running"))?;
@@ -179,7 +179,7 @@ mod tests {
             (Some(50), Some("full".to_owned()), 51, false),
         ] {
             let status = Status { last_success: success.map(at), error };
-            assert_eq!(status.evaluate(at(0), Duration::from_secs(10), at(now)).is_ok(), is_well, "at {now}");
+            assert_eq!(status.check_freshness(at(0), Duration::from_secs(10), at(now)).is_ok(), is_well, "at {now}");
         }
     }
 }

@@ -24,18 +24,18 @@ pub fn data_dirs() -> Vec<PathBuf> {
 }
 
 /// Whether the remaining members have this member's data. A restored or recovered cluster may lack its newest writes.
-fn is_redundant(host: &Host) -> bool {
+fn is_data_replicated(host: &Host) -> bool {
     let is_same_cluster = || {
         anyhow::Ok(
             ClusterState::fetch(&RemainingServer::of(host, host.name())?.api)?.epoch == ClusterState::cached()?.epoch,
         )
     };
-    host.has_store() && !crate::fence::is_set() && is_same_cluster().unwrap_or(false) && members::has_left(host)
+    host.has_store() && !crate::fence::is_fenced() && is_same_cluster().unwrap_or(false) && members::has_left(host)
 }
 
 /// Writes a backup of the stopped store. If no verified one can be made, keeps the files in a directory of that name.
 pub fn save(host: &Host, archive: &Path) -> anyhow::Result<()> {
-    if is_redundant(host) {
+    if is_data_replicated(host) {
         return Ok(());
     }
     system::systemctl("stop", &["kube-store"])?;
@@ -46,7 +46,7 @@ pub fn save(host: &Host, archive: &Path) -> anyhow::Result<()> {
         return files::remove(directory);
     };
     eprintln!("warning: cannot make a verified backup of the store: {error:#}");
-    set_aside(host, &directory)?;
+    keep_raw_files(host, &directory)?;
     println!("[backup] kept the store's files and the keys in {}", directory.display());
     Ok(())
 }
@@ -57,7 +57,7 @@ fn export(host: &Host, archive: &Path, directory: &Path) -> anyhow::Result<()> {
     // Use the package's kube-store, because the running release may be too old to run a member alone.
     let program = std::env::current_exe()?.with_file_name("kube-store");
     let draft = directory.join("unverified.tar");
-    Rebuild::open(STORE.as_ref(), &program.to_string_lossy())?.export(|snapshot| {
+    Rebuild::open(STORE.as_ref(), &program.to_string_lossy())?.export_snapshot(|snapshot| {
         let packed = super::check_keys(host).and_then(|()| super::pack_with_leases(host, &draft, snapshot));
         packed.or_else(|error| move_into(snapshot, directory).and(Err(error)))
     })?;
@@ -66,9 +66,11 @@ fn export(host: &Host, archive: &Path, directory: &Path) -> anyhow::Result<()> {
     Ok(File::open(SNAPSHOTS)?.sync_all()?)
 }
 
-fn set_aside(host: &Host, directory: &Path) -> anyhow::Result<()> {
+fn keep_raw_files(host: &Host, directory: &Path) -> anyhow::Result<()> {
     let keys = host.secrets().into_iter().map(|name| (paths::etc(&name), name));
-    for (from, name) in keys.chain([(Path::new(CURRENT).join(super::HOST), super::HOST.to_owned())]) {
+    for (from, name) in
+        keys.chain([(Path::new(CURRENT).join(super::HOST_CONFIG_FILE), super::HOST_CONFIG_FILE.to_owned())])
+    {
         // A missing or unreadable key may be the reason for the reset.
         if let Ok(Some(text)) = files::read_lossy(&from) {
             files::write(&directory.join(name.trim_start_matches('/')), &text, PRIVATE)?;

@@ -28,8 +28,13 @@ struct KeyValue {
 /// Reads the keys and all snapshots, and decrypts every Secret. Returns the number of Secrets.
 pub fn verify(backup: &Path) -> anyhow::Result<usize> {
     let (host, keys) = super::open(backup)?;
-    let (main, prefix) = (revisions(backup, super::SNAPSHOT)?, lease_store::prefix(&host));
-    check_leases(backup, marker(&main, &prefix), lease_store::separate(&host)?.is_some(), &prefix)?;
+    let (main, prefix) = (revisions(backup, super::SNAPSHOT)?, lease_store::key_prefix(&host));
+    check_leases(
+        backup,
+        lease_location_marker(&main, &prefix),
+        lease_store::separate_store(&host)?.is_some(),
+        &prefix,
+    )?;
     let name = host.api_flag("encryption-provider-config").unwrap_or("encryption.yaml");
     let configuration = keys.get(name).with_context(|| format!("the backup does not contain {name}"))?;
     decrypt(main, configuration, &prefix)
@@ -39,26 +44,27 @@ pub fn verify(backup: &Path) -> anyhow::Result<usize> {
 pub(super) fn revisions(backup: &Path, name: &str) -> anyhow::Result<Vec<(Bytes, Bytes)>> {
     super::verify_checksum(backup, name)?;
     let mut snapshot = Vec::new();
-    super::entry(backup, name, |entry| Ok(entry.read_to_end(&mut snapshot)?))?;
+    super::read_archive_entry(backup, name, |entry| Ok(entry.read_to_end(&mut snapshot)?))?;
     Ok(bolt::Database::open(snapshot.into())?.bucket("key")?)
 }
 
 /// Returns the current value of a key. The record of a deletion has an empty one.
-pub(super) fn value(revisions: &[(Bytes, Bytes)], key: &[u8]) -> Option<Bytes> {
+pub(super) fn current_value(revisions: &[(Bytes, Bytes)], key: &[u8]) -> Option<Bytes> {
     let mut records = revisions.iter().filter_map(|(_, record)| KeyValue::decode(record.clone()).ok());
     Some(records.rfind(|record| record.key == key)?.value)
 }
 
 /// Returns a snapshot's current Lease location marker.
-pub(super) fn marker(revisions: &[(Bytes, Bytes)], prefix: &str) -> Option<Marker> {
-    Marker::parse(&value(revisions, lease_location::key(prefix).as_bytes())?)
+pub(super) fn lease_location_marker(revisions: &[(Bytes, Bytes)], prefix: &str) -> Option<Marker> {
+    Marker::parse(&current_value(revisions, lease_location::key(prefix).as_bytes())?)
 }
 
 /// Checks that the archive holds the Leases where the restored API server will look for them.
 fn check_leases(backup: &Path, main: Option<Marker>, has_override: bool, prefix: &str) -> anyhow::Result<()> {
     let is_consistent = match main {
         Some(Marker::Moved(id)) => {
-            has_override && marker(&revisions(backup, super::LEASES)?, prefix) == Some(Marker::Active(id))
+            has_override
+                && lease_location_marker(&revisions(backup, super::LEASE_SNAPSHOT)?, prefix) == Some(Marker::Active(id))
         }
         _ => !has_override,
     };
@@ -71,7 +77,7 @@ fn check_leases(backup: &Path, main: Option<Marker>, has_override: bool, prefix:
 }
 
 /// Returns the keys of a snapshot with their current values.
-pub(super) fn current(revisions: Vec<(Bytes, Bytes)>) -> anyhow::Result<BTreeMap<Bytes, Bytes>> {
+pub(super) fn current_values(revisions: Vec<(Bytes, Bytes)>) -> anyhow::Result<BTreeMap<Bytes, Bytes>> {
     let mut current = BTreeMap::new();
     for (revision, record) in revisions {
         let KeyValue { key, value } = KeyValue::decode(record).context("the snapshot has a malformed record")?;
@@ -86,7 +92,7 @@ pub(super) fn current(revisions: Vec<(Bytes, Bytes)>) -> anyhow::Result<BTreeMap
 
 /// Decrypts the current version of each Secret. Earlier versions may use a key that has been retired.
 fn decrypt(revisions: Vec<(Bytes, Bytes)>, configuration: &str, prefix: &str) -> anyhow::Result<usize> {
-    let mut current = current(revisions)?;
+    let mut current = current_values(revisions)?;
     let (namespace, secrets) = (format!("{prefix}/namespaces/kube-system"), format!("{prefix}/secrets/"));
     ensure!(current.contains_key(namespace.as_bytes()), "the snapshot contains no cluster under {prefix}");
     current.retain(|key, _| key.starts_with(secrets.as_bytes()));

@@ -2,7 +2,7 @@
 
 use host_setup::system::systemctl;
 
-use crate::address_change::{self, Record, Request};
+use crate::address_change::{self, AddressRecord, Request};
 use crate::config::Host;
 use crate::daemons::CERTS_UNIT;
 use crate::paths;
@@ -10,7 +10,8 @@ use crate::paths;
 /// Returns whether the host has its addresses. If it can follow new ones, restarts this unit, whose `ExecStartPre`
 /// changes the files that this process may not write.
 fn check(host: &Host) -> anyhow::Result<bool> {
-    let (moves, _) = address_change::plan(host, Request::Automatic(Record::load(paths::ADDRESSES)?.as_ref()))?;
+    let (moves, _) =
+        address_change::plan_address_change(host, Request::Automatic(AddressRecord::load(paths::ADDRESSES)?.as_ref()))?;
     if !moves.is_empty() {
         tracing::info!(%moves, "restarting to change the node address");
         systemctl("restart --no-block", &[CERTS_UNIT])?;

@@ -3,7 +3,7 @@
 use std::net::IpAddr;
 
 use base64::Engine as _;
-use controllers::balancer::Range;
+use controllers::balancer::AddressRange;
 use host_setup::rest::{Api, SIGNING_REQUESTS, each, has_condition};
 use host_setup::{certs, files};
 use ipnet::IpNet;
@@ -18,10 +18,10 @@ pub const KUBELET_CLIENT: &str = "kubernetes.io/kube-apiserver-client-kubelet";
 pub const KUBELET_SERVING: &str = "kubernetes.io/kubelet-serving";
 /// The annotation in which a serving CSR shows the certificate that it renews.
 pub const CURRENT_CERTIFICATE: &str = "coxswain.io/current-certificate";
-const NODES: &str = "system:nodes";
+const NODES_GROUP: &str = "system:nodes";
 const NODE: &str = "system:node:";
 /// Limits the SANs of a request, because each is compared with the names of all nodes.
-const MAX_NAMES: usize = 32;
+const MAX_SANS: usize = 32;
 
 struct Approver<'a> {
     host: &'a Host,
@@ -51,7 +51,7 @@ pub fn run(api: &Api, host: &Host, servers: &Servers) -> anyhow::Result<()> {
     let (nodes, bundle) = (api.list("/api/v1/nodes")?, files::text(paths::CA)?);
     let approver = Approver { host, servers, served, nodes, leases, services, service_cidrs, bundle };
     for mut request in pending {
-        let Some(why) = approver.approves(&request) else { continue };
+        let Some(why) = approver.approval_reason(&request) else { continue };
         request["status"]["conditions"] =
             json!([{"type": "Approved", "status": "True", "reason": "AutoApproved", "message": why}]);
         let name = api::meta::name(&request);
@@ -76,11 +76,11 @@ fn service_names(service: &Value) -> impl Iterator<Item = String> {
     let ips = each(&spec["clusterIPs"]).chain(each(&spec["externalIPs"])).chain([&spec["loadBalancerIP"]]);
     let all = ips.chain(ingress.flat_map(|one| [&one["ip"], &one["hostname"]]));
     let short = ["name", "namespace"].map(|field| service["metadata"][field].as_str().unwrap_or_default()).join(".");
-    all.filter_map(Value::as_str).map(certs::canonical).chain([short])
+    all.filter_map(Value::as_str).map(certs::canonical_san).chain([short])
 }
 
 impl Approver<'_> {
-    fn approves(&self, request: &Value) -> Option<&'static str> {
+    fn approval_reason(&self, request: &Value) -> Option<&'static str> {
         let spec = &request["spec"];
         let pem = String::from_utf8(base64::prelude::BASE64_STANDARD.decode(spec["request"].as_str()?).ok()?).ok()?;
         let (subject, hosts) = (pki::request::subject(&pem).ok()?, pki::request::hosts(&pem).ok()?);
@@ -88,21 +88,23 @@ impl Approver<'_> {
             spec["username"].as_str()?.strip_prefix(prefix).filter(|_| each(&spec["groups"]).any(|g| g == group))
         };
         let is_for =
-            |node: &str| subject.common_name.strip_prefix(NODE) == Some(node) && subject.organizations == [NODES];
+            |node: &str| subject.common_name.strip_prefix(NODE) == Some(node) && subject.organizations == [NODES_GROUP];
         match spec["signerName"].as_str()? {
             CLIENT => {
                 let is_daemon = matches!(&*subject.common_name, "system:kube-proxy" | "system:kube-podnet");
                 let is_allowed = is_daemon && subject.organizations.is_empty() && subject.hosts + subject.others == 0;
-                user(NODE, NODES)
+                user(NODE, NODES_GROUP)
                     .filter(|_| is_allowed)
                     .map(|_| "Auto approving a node's client certificate for kube-proxy or kube-podnet.")
             }
             KUBELET_SERVING => {
-                let node = user(NODE, NODES).filter(|node| is_for(node) && hosts.len() <= MAX_NAMES)?;
-                let current = self.current_names(request, &subject.common_name).unwrap_or_default();
+                let node = user(NODE, NODES_GROUP).filter(|node| is_for(node) && hosts.len() <= MAX_SANS)?;
+                let current = self.current_sans(request, &subject.common_name).unwrap_or_default();
                 hosts
                     .iter()
-                    .all(|name| self.may_serve(node, name) && !self.is_claimed(node, name, current.contains(name)))
+                    .all(|name| {
+                        self.is_san_allowed(node, name) && !self.is_san_taken(node, name, current.contains(name))
+                    })
                     .then_some("Auto approving kubelet serving certificate: no other node or API server uses its SANs.")
             }
             KUBELET_CLIENT => {
@@ -129,38 +131,38 @@ impl Approver<'_> {
     }
 
     /// Returns the SANs of the certificate that a request renews, if the cluster issued it to `user`.
-    fn current_names(&self, request: &Value, user: &str) -> Option<Vec<String>> {
+    fn current_sans(&self, request: &Value, user: &str) -> Option<Vec<String>> {
         let facts = pki::inspect::facts(request["metadata"]["annotations"][CURRENT_CERTIFICATE].as_str()?).ok()?;
         let is_genuine = facts.common_name == user && pki::inspect::each(&self.bundle).any(|ca| facts.is_signed_by(ca));
-        is_genuine.then(|| facts.names.iter().map(|name| certs::canonical(name)).collect())
+        is_genuine.then(|| facts.names.iter().map(|name| certs::canonical_san(name)).collect())
     }
 
     /// Whether a Service has this name or address, or may get it from the load balancer's pool.
-    fn is_for_services(&self, name: &str) -> bool {
+    fn is_service_address(&self, name: &str) -> bool {
         let args = self.host.cluster.controller_manager.extra_args.iter();
         let pool = args.filter(|arg| arg.name == "load-balancer-addresses").flat_map(|arg| arg.value.split(','));
-        let mut pool = pool.filter_map(|range| range.parse::<Range>().ok());
-        let name = certs::canonical(name);
+        let mut pool = pool.filter_map(|range| range.parse::<AddressRange>().ok());
+        let name = certs::canonical_san(name);
         name.parse().is_ok_and(|ip| pool.any(|range| range.contains(&ip)))
             || self.services.iter().flat_map(service_names).any(|taken| taken == name)
     }
 
     /// Whether another Node or a Service lists `name`. Only an older, Ready Node stops a renewal, so that a stale Node, a
     /// new worker or an external IP cannot let a working node's certificate expire.
-    fn is_claimed(&self, node: &str, name: &str, is_renewal: bool) -> bool {
+    fn is_san_taken(&self, node: &str, name: &str, is_renewal: bool) -> bool {
         let (own, others): (Vec<_>, Vec<_>) = self.nodes.iter().partition(|one| one["metadata"]["name"] == node);
         let mut claimants = others
             .into_iter()
-            .filter(|other| other["metadata"]["name"] == name || node_addresses::includes(other, name));
+            .filter(|other| other["metadata"]["name"] == name || node_addresses::node_has_address(other, name));
         if !is_renewal {
-            return claimants.next().is_some() || self.is_for_services(name);
+            return claimants.next().is_some() || self.is_service_address(name);
         }
         let created = |node: &Value| node["metadata"]["creationTimestamp"].as_str().map(str::to_owned);
         claimants.any(|other| has_condition(other, "Ready") && own.iter().all(|own| created(other) <= created(own)))
     }
 
     /// Whether `name` belongs to no API server, pod or Service CIDR. Clients trust the same CA for those.
-    fn may_serve(&self, node: &str, name: &str) -> bool {
+    fn is_san_allowed(&self, node: &str, name: &str) -> bool {
         let networking = &self.host.cluster.networking;
         let is_allowed = match name.parse::<IpAddr>() {
             Ok(ip) => {
@@ -179,11 +181,11 @@ impl Approver<'_> {
         };
         is_allowed
             && self.servers.iter().all(|(server, address)| server != name && address.ip().to_string() != name)
-            && pki::layout::certificates(&self.host.layout())
+            && pki::layout::certificates(&self.host.pki_layout())
                 .iter()
                 .flat_map(|own| &own.leaf.names)
                 .chain(&self.served)
-                .all(|own| !certs::covers(own, name))
+                .all(|own| !certs::san_matches(own, name))
     }
 }
 
@@ -237,19 +239,19 @@ mod tests {
         };
         let group = match user.rsplit_once(':') {
             Some((kind, _)) => format!("{kind}s"),
-            None => NODES.to_owned(),
+            None => NODES_GROUP.to_owned(),
         };
-        let request =
-            base64::prelude::BASE64_STANDARD.encode(pki::request::make(leaf, Default::default()).expect("a request").0);
+        let request = base64::prelude::BASE64_STANDARD
+            .encode(pki::request::generate_csr(leaf, Default::default()).expect("a request").0);
         let extra = json!({"coxswain.io/expired-at": ["100"]});
         let spec =
             json!({"username": user, "groups": [group], "signerName": signer, "request": request, "extra": extra});
         let request = json!({"metadata": {"annotations": {CURRENT_CERTIFICATE: current}}, "spec": spec});
-        assert_eq!(approver.approves(&request).is_some(), expected, "{user} {leaf:?}");
+        assert_eq!(approver.approval_reason(&request).is_some(), expected, "{user} {leaf:?}");
     }
 
     fn node(name: &str) -> Leaf {
-        Leaf::client(&format!("{NODE}{name}"), Some(NODES))
+        Leaf::client(&format!("{NODE}{name}"), Some(NODES_GROUP))
     }
 
     #[test]

@@ -22,7 +22,7 @@ use std::time::Duration;
 
 use daemon::health::Health;
 use daemon::watch_file::Watch;
-use host_setup::certs::{self, Renew};
+use host_setup::certs::{self, RenewalPolicy};
 use host_setup::rest::{Api, SECRETS, SIGNING_REQUESTS};
 use host_setup::system::{self, RUNTIME};
 use host_setup::{built_ins, files};
@@ -40,7 +40,7 @@ const RESYNC_PERIOD: Duration = Duration::from_secs(300);
 const RETRY_FIRST: Duration = Duration::from_millis(500);
 const RETRY_MAX: Duration = Duration::from_secs(30);
 const WATCH_RETRY_DELAY: Duration = Duration::from_secs(2);
-const WATCH: &str = "?watch=true&timeoutSeconds=1800";
+const WATCH_QUERY: &str = "?watch=true&timeoutSeconds=1800";
 
 #[derive(Default)]
 struct CertsDaemon {
@@ -71,10 +71,16 @@ pub fn run(host: Host) -> anyhow::Result<()> {
     });
     // Renews expired certificates before the units that depend on this one start.
     if certs_daemon.host.is_control_plane {
-        renew::ensure(&certs_daemon.host, &ClusterState::cached_or_empty().servers, Renew::Due, None, &mut Vec::new())
-            .unwrap_or_else(|error| {
-                tracing::warn!(error = format!("{error:#}"), "failed to renew certificates at startup, will retry")
-            });
+        renew::ensure(
+            &certs_daemon.host,
+            &ClusterState::cached_or_empty().servers,
+            RenewalPolicy::Due,
+            None,
+            &mut Vec::new(),
+        )
+        .unwrap_or_else(|error| {
+            tracing::warn!(error = format!("{error:#}"), "failed to renew certificates at startup, will retry")
+        });
     }
     crate::fence::watch(&certs_daemon.host);
     let listener = RUNTIME.block_on(daemon::health::bind(([127, 0, 0, 1], CERTS_PORT).into()))?;
@@ -83,23 +89,23 @@ pub fn run(host: Host) -> anyhow::Result<()> {
     let (wake, woken) = mpsc::sync_channel(1);
     certs_daemon.watch(&wake);
     address::watch(certs_daemon.host.clone(), |host, message| {
-        CertsDaemon::event(host, "Warning", "NodeAddressLost", message)
+        CertsDaemon::record_event(host, "Warning", "NodeAddressLost", message)
     });
-    crate::registries::cluster::follow(certs_daemon.host.clone());
+    crate::registries::cluster::watch_secret(certs_daemon.host.clone());
     watch_files(wake)?;
     reconcile_forever(certs_daemon, &woken)
 }
 
 fn reconcile_forever(mut certs_daemon: CertsDaemon, woken: &mpsc::Receiver<()>) -> ! {
-    let max_delay = RETRY_MAX.min(certs_daemon.host.validity().unsigned_abs() / 20);
+    let max_delay = RETRY_MAX.min(certs_daemon.host.certificate_validity().unsigned_abs() / 20);
     let (mut retry, mut pause) = (RETRY_FIRST, Duration::ZERO);
-    let deferred = deferred::spawn(certs_daemon.host.clone());
+    let deferred = deferred::spawn_retry_thread(certs_daemon.host.clone());
     loop {
         // A command that defers a write creates a file, which ends the wait below.
         deferred.try_send(()).unwrap_or_default();
         let mut written = Vec::new();
         let reconciled = certs_daemon.reconcile(&mut written);
-        let due = certs_daemon.report(&written, reconciled.as_ref().err());
+        let due = certs_daemon.report_outcome(&written, reconciled.as_ref().err());
         retry = if reconciled.is_ok() { RETRY_FIRST } else { max_delay.min(retry * 2) };
         pause = next_pause(pause, &written, due).min(max_delay);
         // Always pause after a failure: its own file or API writes may wake this loop at once.
@@ -128,17 +134,17 @@ fn watch_files(wake: SyncSender<()>) -> anyhow::Result<()> {
 
 impl CertsDaemon {
     fn watch(&self, wake: &SyncSender<()>) {
-        let named = |list: &str, name: &str| format!("{list}{WATCH}&fieldSelector=metadata.name%3D{name}");
+        let named = |list: &str, name: &str| format!("{list}{WATCH_QUERY}&fieldSelector=metadata.name%3D{name}");
         let mut paths = vec![
             named("/api/v1/namespaces/kube-system/configmaps", "kubeadm-config"),
             named("/api/v1/nodes", self.host.name()),
         ];
         if self.host.is_control_plane {
-            paths.push(format!("{SIGNING_REQUESTS}{WATCH}"));
+            paths.push(format!("{SIGNING_REQUESTS}{WATCH_QUERY}"));
             paths.push(named("/apis/discovery.k8s.io/v1/namespaces/default/endpointslices", "kubernetes"));
             paths.push(named(SECRETS, sa_rotation::SECRET));
             paths.push(named(SECRETS, backup::handover::SECRET));
-            paths.extend(built_ins::watches());
+            paths.extend(built_ins::watch_urls());
         }
         if self.host.is_control_plane && !self.host.cluster.dns.is_off() {
             let wake = wake.clone();
@@ -171,8 +177,8 @@ impl CertsDaemon {
         let state = refreshed.as_ref().unwrap_or(&known);
         // Do this first, so that a renewal keeps the Node's address as a SAN. A refusal does not stop the renewal.
         let serving = if refreshed.is_ok() { self.serving.sync(host, &state.servers, written) } else { Ok(()) };
-        let renewed = renew::ensure(host, &state.servers, Renew::Due, None, written);
-        self.restart(&known, state)?;
+        let renewed = renew::ensure(host, &state.servers, RenewalPolicy::Due, None, written);
+        self.restart_stale_daemons(&known, state)?;
         state.save_cache()?;
         let api = host.api()?;
         let received =
@@ -182,7 +188,7 @@ impl CertsDaemon {
         let rotated =
             if host.is_control_plane && refreshed.is_ok() { sa_rotation::apply_stage(&api, host) } else { Ok(()) };
         let state = renewed.and(refreshed)?;
-        self.acknowledge(&api, &state)
+        self.publish_applied_cas(&api, &state)
             .and(renew::replace_revoked(&api, host, &state.servers, written))
             .and(served)
             .and(rotated)
@@ -193,7 +199,7 @@ impl CertsDaemon {
     fn refresh_cluster_state(&self, known: &ClusterState) -> anyhow::Result<ClusterState> {
         let api = self.host.api()?;
         let state = ClusterState::fetch(&api)
-            .or_else(|error| self.find_restored(known).ok_or(error))?
+            .or_else(|error| self.find_restored_cluster(known).ok_or(error))?
             .with_former_servers(known);
         // A control-plane node follows the epoch of its own store, even if another one has been restored.
         if self.host.is_control_plane && !known.epoch.is_empty() && state.epoch != known.epoch {
@@ -204,15 +210,15 @@ impl CertsDaemon {
             );
         }
         if !self.host.is_control_plane {
-            files::ensure(paths::CA.as_ref(), &state.bundle, files::PUBLIC)?;
-        } else if let Some(authority) = ca_rotation::published(&api)? {
+            files::write_if_changed(paths::CA.as_ref(), &state.bundle, files::PUBLIC_MODE)?;
+        } else if let Some(authority) = ca_rotation::published_ca_files(&api)? {
             shared_keys::write(&self.host, &authority)?;
         }
         Ok(ClusterState { bundle: files::text(paths::CA)?, ..state })
     }
 
     /// Looks for a restored cluster at the virtual IP, and at servers that left the list when they were reset.
-    fn find_restored(&self, known: &ClusterState) -> Option<ClusterState> {
+    fn find_restored_cluster(&self, known: &ClusterState) -> Option<ClusterState> {
         let uses_server_list = !self.host.is_control_plane && self.host.cluster.control_plane_endpoint.is_empty();
         let ask = |at: &std::net::SocketAddr| ClusterState::fetch(&self.host.api_at(*at).ok()?).ok();
         let virtual_ip =
@@ -226,7 +232,7 @@ impl CertsDaemon {
     }
 
     /// Restarts the daemons that do not notice a restore or a CA change by themselves.
-    fn restart(&self, before: &ClusterState, now: &ClusterState) -> anyhow::Result<()> {
+    fn restart_stale_daemons(&self, before: &ClusterState, now: &ClusterState) -> anyhow::Result<()> {
         let units: Vec<&str> = match self.host.is_control_plane {
             _ if before.epoch.is_empty() => return Ok(()),
             // Their caches hold state that the restore has rolled back.
@@ -241,17 +247,17 @@ impl CertsDaemon {
         system::systemctl("try-restart", &units).map(drop)
     }
 
-    fn acknowledge(&self, api: &Api, state: &ClusterState) -> anyhow::Result<()> {
+    fn publish_applied_cas(&self, api: &Api, state: &ClusterState) -> anyhow::Result<()> {
         let (path, pins) =
             (format!("/api/v1/nodes/{}", self.host.name()), cluster_state::pins(&state.bundle).join(","));
-        if api.get(&path)?["metadata"]["annotations"][ca_rotation::APPLIED] != *pins {
-            api.merge(&path, &json!({"metadata": {"annotations": {ca_rotation::APPLIED: pins}}}))?;
+        if api.get(&path)?["metadata"]["annotations"][ca_rotation::APPLIED_CAS_ANNOTATION] != *pins {
+            api.merge(&path, &json!({"metadata": {"annotations": {ca_rotation::APPLIED_CAS_ANNOTATION: pins}}}))?;
         }
         Ok(())
     }
 
     /// Reports the result as logs, metrics and events. Returns the time until the next certificate is due.
-    fn report(&mut self, written: &[PathBuf], failure: Option<&anyhow::Error>) -> Duration {
+    fn report_outcome(&mut self, written: &[PathBuf], failure: Option<&anyhow::Error>) -> Duration {
         let all = Vec::from_iter(certs::each_expiration(&config::dirs()).into_iter().flatten());
         let now = Timestamp::now();
         for one in &all {
@@ -264,7 +270,7 @@ impl CertsDaemon {
         }
         if !written.is_empty() {
             let names: Vec<String> = written.iter().map(|path| path.display().to_string()).collect();
-            Self::event(
+            Self::record_event(
                 &self.host,
                 "Normal",
                 "CertificatesUpdated",
@@ -279,11 +285,12 @@ impl CertsDaemon {
             Vec::from_iter(late.map(|one| format!("certificate {} expires at {}", one.name, one.facts.not_after)))
                 .join(", ");
         if expiry_warning != self.expiry_warning
-            && (expiry_warning.is_empty() || Self::event(&self.host, "Warning", "CertificateExpiring", &expiry_warning))
+            && (expiry_warning.is_empty()
+                || Self::record_event(&self.host, "Warning", "CertificateExpiring", &expiry_warning))
         {
             self.expiry_warning = expiry_warning;
         }
-        let next = all.iter().map(|one| one.facts.renewal()).filter(|at| *at > now).min();
+        let next = all.iter().map(|one| one.facts.renewal_time()).filter(|at| *at > now).min();
         let is_missed = all.iter().any(|one| !one.is_ca() && one.facts.renewal_due(now) && self.manages(&one.name));
         if is_missed { Duration::ZERO } else { next.map_or(RESYNC_PERIOD, |at| at.duration_since(now).unsigned_abs()) }
     }
@@ -295,7 +302,7 @@ impl CertsDaemon {
     }
 
     /// Logs a message and records it as an Event of the Node. Returns whether that succeeded.
-    fn event(host: &Host, kind: &str, reason: &str, message: &str) -> bool {
+    fn record_event(host: &Host, kind: &str, reason: &str, message: &str) -> bool {
         tracing::info!(reason, message);
         let (name, now) = (host.name(), format!("{:.0}", Timestamp::now()));
         let event = json!({

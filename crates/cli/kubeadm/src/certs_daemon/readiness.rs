@@ -9,7 +9,7 @@ use host_setup::system::retry;
 use crate::addons::{self, ProbeResult, Readiness};
 use crate::config::Host;
 use crate::daemons;
-use crate::health::Health;
+use crate::health::HealthEndpoint;
 
 const PERIOD: Duration = Duration::from_secs(1);
 /// The number of consecutive failures that make it unready. A restart causes fewer.
@@ -19,7 +19,7 @@ const PUBLISH_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Probes in the background. Stores each change in `result`, publishes it, and calls `changed`.
 pub fn probe(host: &Host, result: Arc<ProbeResult>, changed: impl Fn() + Send + 'static) {
-    let (server, domain) = (host.at(53), host.cluster.networking.dns_domain.clone());
+    let (server, domain) = (host.address_with_port(53), host.cluster.networking.dns_domain.clone());
     let (health_endpoint, host) = (health_endpoint(host), host.clone());
     std::thread::spawn(move || {
         let (mut failures, mut last) = (0_u32, None);
@@ -53,6 +53,6 @@ pub fn probe(host: &Host, result: Arc<ProbeResult>, changed: impl Fn() + Send + 
 }
 
 fn health_endpoint(host: &Host) -> Option<Api> {
-    let health = Health::of(daemons::of(host).find(|daemon| daemon.name == "kube-dns")?, host)?;
+    let health = HealthEndpoint::of(daemons::of(host).find(|daemon| daemon.name == "kube-dns")?, host)?;
     Api::anonymous(&health.url(health.default_address)).ok()
 }

@@ -7,11 +7,11 @@ use anyhow::{Context, bail, ensure};
 use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
 use client::kubeconfig::Kubeconfig;
-use host_setup::certs::{self, Renew};
+use host_setup::certs::{self, RenewalPolicy};
 use host_setup::rest::{Api, SIGNING_REQUESTS, has_condition};
 use host_setup::{files, system};
 use jiff::Timestamp;
-use pki::{Leaf, Pair, Usage};
+use pki::{CertAndKey, Leaf, Usage};
 use serde_json::json;
 
 use super::approve::{CLIENT, CURRENT_CERTIFICATE, KUBELET_CLIENT, KUBELET_SERVING};
@@ -26,12 +26,12 @@ const CSR_TIMEOUT: Duration = Duration::from_secs(30);
 pub fn ensure(
     host: &Host,
     servers: &Servers,
-    renew: Renew,
+    renew: RenewalPolicy,
     token: Option<&Kubeconfig>,
     written: &mut Vec<PathBuf>,
 ) -> anyhow::Result<()> {
     let was_removed = token.is_some() && is_rejected(KUBELET_KUBECONFIG);
-    issue(host, &host.wanted(servers), if was_removed { Renew::Always } else { renew }, token, written)?;
+    issue(host, &host.wanted(servers), if was_removed { RenewalPolicy::Always } else { renew }, token, written)?;
     if was_removed {
         restart_kubelet();
     }
@@ -48,9 +48,9 @@ pub fn replace_revoked(api: &Api, host: &Host, servers: &Servers, written: &mut 
     let is_replaceable = |file: &str| {
         revocation::DAEMON_KUBECONFIGS.contains(&file) || (host.is_control_plane && file == KUBELET_KUBECONFIG)
     };
-    let mut wanted = certs::Wanted { certificates: Vec::new(), ..host.wanted(servers) };
+    let mut wanted = certs::RequiredCredentials { certificates: Vec::new(), ..host.wanted(servers) };
     wanted.kubeconfigs.retain(|kubeconfig| is_replaceable(&kubeconfig.file) && is_rejected(&kubeconfig.file));
-    issue(host, &wanted, Renew::Always, None, written)?;
+    issue(host, &wanted, RenewalPolicy::Always, None, written)?;
     for file in wanted.kubeconfigs.iter().map(|kubeconfig| kubeconfig.file.as_str()) {
         ensure!(!is_rejected(file), "the API server rejects the renewed certificate in {file}: check the clocks");
         if file == KUBELET_KUBECONFIG {
@@ -73,25 +73,30 @@ fn restart_kubelet() {
 
 pub fn issue(
     host: &Host,
-    wanted: &certs::Wanted,
-    renew: Renew,
+    wanted: &certs::RequiredCredentials,
+    renew: RenewalPolicy,
     token: Option<&Kubeconfig>,
     written: &mut Vec<PathBuf>,
 ) -> anyhow::Result<()> {
     let now = Timestamp::now();
     if host.is_control_plane {
-        let sign = certs::signer(&wanted.dirs, host.key_algorithm(), host.validity(), now);
+        let sign = certs::signer(&wanted.dirs, host.key_algorithm(), host.certificate_validity(), now);
         let Some(endpoint) = host.virtual_endpoint() else { return wanted.ensure(&sign, renew, now, written) };
         // kubectl cannot fail over by itself, so only the administrators' kubeconfigs name the virtual IP.
         let mut daemons = wanted.clone();
         let kubeconfigs = daemons.kubeconfigs.extract_if(.., |one| one.file.ends_with("admin.conf")).collect();
         let server = format!("https://{endpoint}");
-        let admins = certs::Wanted { server, kubeconfigs, certificates: Vec::new(), ..wanted.clone() };
+        let admins = certs::RequiredCredentials { server, kubeconfigs, certificates: Vec::new(), ..wanted.clone() };
         return daemons.ensure(&sign, renew, now, written).and(admins.ensure(&sign, renew, now, written));
     }
     let request = |_, leaf: &Leaf| {
         if let Some(token) = token.filter(|_| signer(leaf) == KUBELET_CLIENT) {
-            return request_certificate(&Api::of(token.clone())?, leaf, host.key_algorithm(), false);
+            return request_certificate(
+                &Api::with_static_credentials(token.clone())?,
+                leaf,
+                host.key_algorithm(),
+                false,
+            );
         }
         let own = certs::embedded(&files::text(paths::etc(KUBELET_KUBECONFIG))?)
             .context("kubelet.conf has no embedded client certificate")?;
@@ -100,27 +105,27 @@ pub fn issue(
             !has_expired || signer(leaf) == KUBELET_CLIENT,
             "the client certificate in kubelet.conf has expired and must be renewed first"
         );
-        request_certificate(&as_node(wanted, &own, has_expired)?, leaf, host.key_algorithm(), has_expired)
+        request_certificate(&connect_as_node(wanted, &own, has_expired)?, leaf, host.key_algorithm(), has_expired)
     };
     wanted.ensure(&request, renew, now, written)
 }
 
 /// Connects as the node with the latest CAs and servers, which its kubeconfig may still lack. If its certificate has
 /// expired, it cannot look for a restored cluster, so the former servers are tried too, last.
-fn as_node(wanted: &certs::Wanted, own: &Pair, has_expired: bool) -> anyhow::Result<Api> {
+fn connect_as_node(wanted: &certs::RequiredCredentials, own: &CertAndKey, has_expired: bool) -> anyhow::Result<Api> {
     let former = if has_expired { ClusterState::cached()?.former } else { Vec::new() };
     let (bundle, own) = (files::text(paths::CA)?, (own.cert_pem.as_bytes(), own.key_pem.as_bytes()));
-    let mut config = Kubeconfig::of(wanted.server.parse()?, Some(bundle.as_bytes()), Some(own))?;
+    let mut config = Kubeconfig::from_pem(wanted.server.parse()?, Some(bundle.as_bytes()), Some(own))?;
     config.others = [wanted.others.clone(), former].concat();
-    Api::of(config)
+    Api::with_static_credentials(config)
 }
 
 /// Returns only the certificate's PEM block, even if the file also holds a key.
 fn current_serving_certificate() -> Option<String> {
-    const END: &str = "-----END CERTIFICATE-----";
+    const PEM_END: &str = "-----END CERTIFICATE-----";
     let text = files::text(paths::etc("pki/kubelet.crt")).ok()?;
-    let (block, _) = text[text.find("-----BEGIN CERTIFICATE-----")?..].split_once(END)?;
-    Some(format!("{block}{END}\n"))
+    let (block, _) = text[text.find("-----BEGIN CERTIFICATE-----")?..].split_once(PEM_END)?;
+    Some(format!("{block}{PEM_END}\n"))
 }
 
 fn signer(leaf: &Leaf) -> &'static str {
@@ -139,8 +144,8 @@ fn request_certificate(
     leaf: &Leaf,
     algorithm: pki::key::Algorithm,
     has_expired: bool,
-) -> anyhow::Result<Pair> {
-    let (request, key_pem) = pki::request::make(leaf, algorithm)?;
+) -> anyhow::Result<CertAndKey> {
+    let (request, key_pem) = pki::request::generate_csr(leaf, algorithm)?;
     let usages = ["digital signature", if leaf.usage == Usage::Client { "client auth" } else { "server auth" }];
     let spec = json!({"request": BASE64_STANDARD.encode(request), "signerName": signer(leaf), "usages": usages});
     let mut metadata = json!({"generateName": "csr-"});
@@ -174,5 +179,5 @@ fn request_certificate(
         "the certificate issued for CertificateSigningRequest {name} is not signed by the first CA in this node's \
          ca.crt; a CA rotation may be in progress"
     );
-    Ok(Pair { cert_pem, key_pem })
+    Ok(CertAndKey { cert_pem, key_pem })
 }

@@ -6,7 +6,7 @@ use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, ensure};
-use host_setup::certs::{Renew, Wanted};
+use host_setup::certs::{RenewalPolicy, RequiredCredentials};
 use serde_json::Value;
 
 use super::renew;
@@ -42,12 +42,12 @@ impl ServingAddresses {
         }
         let message = format!("failed to get a kubelet serving certificate for Node addresses {addresses:?}");
         ensure!(self.failure.as_ref().is_none_or(|failure| failure.at.elapsed() >= failure.delay), message);
-        let mut wanted = Wanted { kubeconfigs: Vec::new(), ..host.wanted(servers) };
+        let mut wanted = RequiredCredentials { kubeconfigs: Vec::new(), ..host.wanted(servers) };
         wanted.certificates.retain(|certificate| certificate.path == "kubelet");
         for certificate in &mut wanted.certificates {
             certificate.leaf.names.extend(addresses.iter().map(IpAddr::to_string));
         }
-        let renewed = renew::issue(host, &wanted, Renew::Due, None, written);
+        let renewed = renew::issue(host, &wanted, RenewalPolicy::Due, None, written);
         let delay = self.failure.as_ref().map_or(RETRY_FIRST, |failure| RETRY_MAX.min(failure.delay * 2));
         self.failure = renewed.is_err().then(|| Failure { addresses, at: Instant::now(), delay });
         renewed.context(message)

@@ -3,7 +3,7 @@
 use std::path::{Path, PathBuf};
 
 use clap::{Args, Subcommand};
-use host_setup::certs::{self, Dirs, Expiration, Renew, Wanted, upstream_name};
+use host_setup::certs::{self, Dirs, Expiration, RenewalPolicy, RequiredCredentials, upstream_name};
 use host_setup::{files, table};
 use jiff::{SignedDuration, Timestamp};
 use pki::layout::Ca;
@@ -13,7 +13,7 @@ use super::output::{self, Output};
 use crate::ca_rotation::{self, Stage};
 use crate::certs_daemon::{self, renew};
 use crate::cluster_state::ClusterState;
-use crate::config::{Host, Purpose, Servers};
+use crate::config::{ConfigCommand, Host, Servers};
 use crate::{paths, sa_rotation, shared_keys};
 
 #[derive(Debug, Subcommand)]
@@ -69,7 +69,7 @@ pub struct DirArgs {
 }
 
 impl DirArgs {
-    pub fn are_usual(&self) -> bool {
+    pub fn are_default(&self) -> bool {
         self.cert_dir == Path::new(paths::PKI) && self.kubeconfig_dir == Path::new(paths::ETC)
     }
 
@@ -112,7 +112,7 @@ fn renew_now(host: &Host, name: &str, dry_run: bool) -> anyhow::Result<()> {
         println!("[certs] would renew {}", names.join(", "));
         return Ok(());
     }
-    renew::issue(host, &wanted, Renew::Always, None, &mut written).map(|()| report(&written))
+    renew::issue(host, &wanted, RenewalPolicy::Always, None, &mut written).map(|()| print_written_files(&written))
 }
 
 /// Runs `init phase certs|kubeconfig NAME`, which writes the files in `dirs` that are missing or due for renewal.
@@ -120,7 +120,7 @@ pub fn run_phase(host: &Host, dirs: Dirs, phase: &str, name: &str, dry_run: bool
     let servers =
         if dirs.kubeconfigs == Path::new(paths::ETC) { ClusterState::cached()?.servers } else { Servers::new() };
     let (mut wanted, mut authorities, now) =
-        (Wanted { dirs, ..host.wanted(&servers) }, host.authorities(), Timestamp::now());
+        (RequiredCredentials { dirs, ..host.wanted(&servers) }, host.authorities(), Timestamp::now());
     let is_selected = |of: &str, path: &str| phase == of && (name == "all" || upstream_name(path) == name);
     authorities.retain(|ca| is_selected("certs", ca.path()));
     wanted.certificates.retain(|one| is_selected("certs", &one.path));
@@ -136,10 +136,10 @@ pub fn run_phase(host: &Host, dirs: Dirs, phase: &str, name: &str, dry_run: bool
     if is_selected("certs", "sa") {
         certs::service_account_keys(&wanted.dirs, host.key_algorithm(), &mut written)?;
     }
-    renew::issue(host, &wanted, Renew::Due, None, &mut written).map(|()| report(&written))
+    renew::issue(host, &wanted, RenewalPolicy::Due, None, &mut written).map(|()| print_written_files(&written))
 }
 
-fn report(written: &[PathBuf]) {
+fn print_written_files(written: &[PathBuf]) {
     for path in written {
         println!("[certs] wrote {}", path.display());
     }
@@ -215,7 +215,7 @@ impl Kubeconfig {
         anyhow::ensure!(!client_name.is_empty(), "--client-name must not be empty");
         anyhow::ensure!(validity_period.is_positive(), "--validity-period must be greater than 0");
         let (own, now) = (host.local.clone(), Timestamp::now());
-        host.overlay(config.as_deref(), Purpose::Init)?;
+        host.load_config_file(config.as_deref(), ConfigCommand::Init)?;
         host.local = own;
         let pair = certs::load_ca(paths::PKI.as_ref(), Ca::Cluster, now)?
             .with_key_algorithm(host.key_algorithm())
@@ -241,7 +241,7 @@ mod tests {
             let (path, mut host) = (dir.path().join("config"), Host { is_control_plane: true, ..Host::default() });
             let kind = "apiVersion: kubeadm.k8s.io/v1beta4\nkind: ClusterConfiguration";
             std::fs::write(&path, format!("{kind}\nencryptionAlgorithm: {algorithm}"))?;
-            host.overlay(Some(&path), Purpose::Init)?;
+            host.load_config_file(Some(&path), ConfigCommand::Init)?;
             host.local.node_registration.name = "node".to_owned();
             let stored: Host = serde_json::from_value(json!(host))?;
             run_phase(&stored, dirs.clone(), "certs", "all", false)

@@ -7,7 +7,7 @@ use host_setup::{files, yaml};
 use serde_json::json;
 
 use super::ImageArgs;
-use crate::config::{self, Host, JoinConfiguration, Purpose, ResetConfiguration};
+use crate::config::{self, ConfigCommand, Host, JoinConfiguration, ResetConfiguration};
 use crate::runtime;
 use crate::token::ValidatedToken;
 use crate::{daemons, images, paths};
@@ -60,7 +60,7 @@ pub struct Images {
 impl Config {
     pub fn run(self) -> anyhow::Result<()> {
         match self {
-            Self::Print { which, component_configs } => print!("{}", printed(&which, &component_configs)?),
+            Self::Print { which, component_configs } => print!("{}", render_config(&which, &component_configs)?),
             Self::Validate { config } => {
                 let host = validate(&config)?;
                 crate::cert_dir::check(&host)?;
@@ -85,7 +85,7 @@ impl Config {
     }
 }
 
-fn printed(which: &str, besides: &[String]) -> anyhow::Result<String> {
+fn render_config(which: &str, besides: &[String]) -> anyhow::Result<String> {
     let proxy =
         json!({"apiVersion": "kubeproxy.config.k8s.io/v1alpha1", "kind": "KubeProxyConfiguration", "mode": "iptables"});
     Ok(match which {
@@ -99,7 +99,7 @@ fn printed(which: &str, besides: &[String]) -> anyhow::Result<String> {
 
 fn validate(path: &Path) -> anyhow::Result<Host> {
     let mut host = Host { is_control_plane: true, ..Host::default() };
-    let run = host.overlay(Some(path), Purpose::Init)?;
+    let run = host.load_config_file(Some(path), ConfigCommand::Init)?;
     let to_join =
         run.joining.into_iter().flat_map(|it| [it.discovery.bootstrap_token.token, it.discovery.tls_bootstrap_token]);
     for token in to_join.map(|token| config::BootstrapToken { token, ..Default::default() }).chain(run.bootstrap_tokens)
@@ -110,17 +110,20 @@ fn validate(path: &Path) -> anyhow::Result<Host> {
         host.local.node_registration.name = "node".to_owned();
     }
     let existing = Host::installed().ok().flatten().map(|installed| installed.kubernetes_versions);
-    host.kubernetes_versions =
-        version_move::choice::for_init(run.kubernetes_version, existing, &daemons::settings(&host))?;
+    host.kubernetes_versions = version_move::choice::versions_for_init(
+        run.kubernetes_version,
+        existing,
+        &daemons::version_sensitive_settings(&host),
+    )?;
     host.validate_fields()?;
     host.require_etcd_ca().unwrap_or_else(|error| eprintln!("warning: {error}"));
-    daemons::files(&host).map(|_| host)
+    daemons::release_files(&host).map(|_| host)
 }
 
 impl Images {
     fn run(self) -> anyhow::Result<()> {
         let mut host = Host::installed().ok().flatten().filter(|_| self.verb == "import").unwrap_or_default();
-        host.overlay(self.config.as_deref(), Purpose::Init)?;
+        host.load_config_file(self.config.as_deref(), ConfigCommand::Init)?;
         let socket = self.cri_socket.unwrap_or(host.local.node_registration.cri_socket);
         if self.verb == "import" {
             return images::import(&socket, paths::IMAGES.as_ref()).and(images::ensure_sandbox(&socket));

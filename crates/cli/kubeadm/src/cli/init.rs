@@ -9,8 +9,8 @@ use jiff::{SignedDuration, Timestamp};
 use version_move::{Versions, choice};
 
 use super::certs::{self, DirArgs};
-use super::{ImageArgs, NodeArgs, PhaseArgs, duration, phase, run_phases, set};
-use crate::config::{self, Host, Purpose, Run};
+use super::{ImageArgs, NodeArgs, PhaseArgs, duration, parse_phase, run_phases, set};
+use crate::config::{self, ConfigCommand, Host, RunOptions};
 use crate::plan::Plan;
 use crate::registries::settings::Settings;
 use crate::release::Release;
@@ -99,7 +99,7 @@ struct ClusterArgs {
 }
 
 impl ClusterArgs {
-    fn fill(&self, host: &mut Host) -> anyhow::Result<()> {
+    fn apply_to(&self, host: &mut Host) -> anyhow::Result<()> {
         set(&mut host.cluster.control_plane_endpoint, &self.control_plane_endpoint);
         set(&mut host.cluster.virtual_ip, &self.virtual_ip.map(|ip| Some(ip.to_string())));
         set(&mut host.cluster.ingress, &self.ingress.then_some(Some(true)));
@@ -117,8 +117,8 @@ impl ClusterArgs {
         let names = &mut host.cluster.api_server.cert_sans;
         names.retain(|name| !self.apiserver_cert_extra_sans.contains(name));
         names.extend_from_slice(&self.apiserver_cert_extra_sans);
-        self.local.fill(host, None)?;
-        host.complete_endpoint();
+        self.local.apply_to(host, None)?;
+        host.add_endpoint_port();
         Ok(())
     }
 }
@@ -165,13 +165,13 @@ fn existing_versions(host: &Host) -> Option<Versions> {
 
 impl Init {
     pub fn run(mut self) -> anyhow::Result<()> {
-        let (version, phase) = (self.source.check()?, phase(&self.words)?);
+        let (version, phase) = (self.source.check()?, parse_phase(&self.words)?);
         // kube-proxy is a systemd unit, so the rest of its phase is part of `addon`.
         let phase = phase.map(|name| if name == "addon/kube-proxy" { "addon".to_owned() } else { name });
-        let (mut host, run) = self.read(phase.is_some())?;
-        let (version, settings) = (version.or(run.kubernetes_version), daemons::settings(&host));
-        host.kubernetes_versions = choice::for_init(version, existing_versions(&host), &settings)?;
-        let (key, tokens) = (self.key(&run)?, self.tokens(&run)?);
+        let (mut host, run) = self.read_config(phase.is_some())?;
+        let (version, settings) = (version.or(run.kubernetes_version), daemons::version_sensitive_settings(&host));
+        host.kubernetes_versions = choice::versions_for_init(version, existing_versions(&host), &settings)?;
+        let (key, tokens) = (self.resolve_certificate_key(&run)?, self.tokens(&run)?);
         let named = phase.as_deref().map(|phase| phase.split_once('/').unwrap_or((phase, "all")));
         if let Some((phase @ ("certs" | "kubeconfig"), name)) = named {
             let dirs = host_setup::certs::Dirs { certs: host.cert_dir().to_owned(), ..self.dirs.dirs() };
@@ -216,8 +216,8 @@ impl Init {
     }
 
     /// Reads the configuration. If a single phase is run (`is_single`), that of the installed host is used.
-    fn read(&self, is_single: bool) -> anyhow::Result<(Host, Run)> {
-        let installed = if is_single && self.dirs.are_usual() { Host::installed()? } else { None };
+    fn read_config(&self, is_single: bool) -> anyhow::Result<(Host, RunOptions)> {
+        let installed = if is_single && self.dirs.are_default() { Host::installed()? } else { None };
         let mut host = installed.unwrap_or_else(|| Host { is_control_plane: true, ..Host::default() });
         ensure!(host.is_control_plane, "`kubeadm init` phases cannot run on a worker node");
         // A repeated `init` keeps the mode of the existing cluster.
@@ -225,7 +225,7 @@ impl Init {
             .ok()
             .flatten()
             .map_or(Some(config::PodnetMode::Vxlan), |installed| installed.cluster.podnet.mode);
-        let mut run = self.steps.complete(host.overlay(self.cluster.config.as_deref(), Purpose::Init)?);
+        let mut run = self.steps.apply_to(host.load_config_file(self.cluster.config.as_deref(), ConfigCommand::Init)?);
         if self.dirs.dirs().certs != Path::new(paths::PKI) {
             host.cluster.certificates_dir = Some(std::path::absolute(self.dirs.dirs().certs)?);
         }
@@ -236,10 +236,10 @@ impl Init {
         }
         run.skip_phases.retain(|phase| !disable_addon(&mut host.cluster, phase));
         default_for_other_cni(&mut host.cluster, Host::installed().ok().flatten().map(|installed| installed.cluster));
-        self.cluster.fill(&mut host).map(|()| (host, run))
+        self.cluster.apply_to(&mut host).map(|()| (host, run))
     }
 
-    fn key(&self, run: &Run) -> anyhow::Result<Option<String>> {
+    fn resolve_certificate_key(&self, run: &RunOptions) -> anyhow::Result<Option<String>> {
         let given = self.certificate_key.clone().or(run.certificate_key.clone()).filter(|key| !key.is_empty());
         let key = given.unwrap_or_else(shared_keys::new_key);
         ensure!(
@@ -250,7 +250,7 @@ impl Init {
     }
 
     /// Returns at least one token. The flags apply to the first.
-    fn tokens(&self, run: &Run) -> anyhow::Result<Vec<ValidatedToken>> {
+    fn tokens(&self, run: &RunOptions) -> anyhow::Result<Vec<ValidatedToken>> {
         let mut all = run.bootstrap_tokens.clone();
         if all.is_empty() {
             all.push(config::BootstrapToken { description: "Created by kubeadm init".into(), ..Default::default() });
@@ -316,9 +316,9 @@ impl Restore {
         set(&mut host.cluster.virtual_ip, &self.virtual_ip.as_ref().map(unless_none));
         let endpoint = self.control_plane_endpoint.as_ref().map(|given| unless_none(given).unwrap_or_default());
         set(&mut host.cluster.control_plane_endpoint, &endpoint);
-        self.local.fill(&mut host, None)?;
-        host.complete_endpoint();
-        let mut run = self.steps.complete(Run::default());
+        self.local.apply_to(&mut host, None)?;
+        host.add_endpoint_port();
+        let mut run = self.steps.apply_to(RunOptions::default());
         // In a trial restore, static pods such as kube-vip could take the address of the running cluster.
         if run.skip_phases.iter().any(|phase| phase == "upload-config/fence") {
             run.skip_phases.push("kubelet-start/static-pods".to_owned());
@@ -329,7 +329,8 @@ impl Restore {
              leases.db if a separate Lease store was lost, then rerun with --skip-phases etcd"
         );
         let revokes = run.skip_phases.iter().all(|phase| phase != backup::revoked::PHASE);
-        let revoked = if revokes { backup::revoked::since(&host, &self.file, &mut secrets)? } else { Vec::new() };
+        let revoked =
+            if revokes { backup::revoked::revocations_since(&host, &self.file, &mut secrets)? } else { Vec::new() };
         run_phases(
             self.local.preflight(&host, &run)?.restore(&host, Release::of(&host)?, secrets, &self.file, revoked),
             None,

@@ -9,11 +9,11 @@ use client::kubeconfig::Kubeconfig;
 use host_setup::rest::{Api, SECRETS, has_condition};
 use host_setup::{files, system};
 
-use super::{NodeArgs, PhaseArgs, phase, run_phases};
+use super::{NodeArgs, PhaseArgs, parse_phase, run_phases};
 use crate::cluster_state::{self, ClusterState};
-use crate::config::{self, Host, JoinConfiguration, Purpose};
+use crate::config::{self, ConfigCommand, Host, JoinConfiguration};
 use crate::release::Release;
-use crate::token::{CERTS, Token};
+use crate::token::{CERTS_SECRET, Token};
 use crate::{paths, shared_keys};
 
 #[derive(Debug, Args)]
@@ -49,7 +49,7 @@ pub struct Join {
     certificate_key: Option<String>,
     /// Opt in to `kubeadm fleet` with this pin; `kubeadm token create --print-join-command` adds it
     #[arg(long)]
-    fleet_pin: Option<fleet::Pin>,
+    fleet_pin: Option<fleet::TrustAnchor>,
     /// JoinConfiguration file (kubeadm.k8s.io/v1beta4); flags override its values
     #[arg(long)]
     config: Option<PathBuf>,
@@ -63,26 +63,26 @@ impl Join {
     pub fn run(mut self) -> anyhow::Result<()> {
         self.endpoint = self.words.pop_if(|word| word.contains([':', '.']));
         let (phase, mut host) =
-            (phase(&self.words).context("the API server address must have the form HOST:PORT")?, Host::default());
-        let mut run = self.steps.complete(host.overlay(self.config.as_deref(), Purpose::Join)?);
+            (parse_phase(&self.words).context("the API server address must have the form HOST:PORT")?, Host::default());
+        let mut run = self.steps.apply_to(host.load_config_file(self.config.as_deref(), ConfigCommand::Join)?);
         if let Some(joining) = run.joining.take() {
-            self.complete(joining, &mut host)?;
+            self.apply_config_file(joining, &mut host)?;
         }
         ensure!(self.control_plane || self.certificate_key.is_none(), "--certificate-key requires --control-plane");
         host.is_control_plane = self.control_plane;
         let token = self.discover(run.timeouts.discovery.unsigned_abs())?;
         let endpoint =
             format!("{}:{}", token.server.host().unwrap_or_default(), token.server.port_u16().unwrap_or(443));
-        let api = Api::of(token.clone())?;
+        let api = Api::with_static_credentials(token.clone())?;
         let map = api.get(cluster_state::PATH)?;
         let (mut host, shared) = (cluster_state::with_config(&host, &map)?, ClusterState::of(&map)?);
-        host.kubernetes_versions = version_move::Versions::all(version_move::stored::of(&map)?);
-        self.local.fill(&mut host, Some(&endpoint))?;
+        host.kubernetes_versions = version_move::Versions::all(version_move::stored::configured_version(&map)?);
+        self.local.apply_to(&mut host, Some(&endpoint))?;
         run.ca_cert_path.iter().try_for_each(|path| crate::cert_dir::check_ca_path(&host, path))?;
         check_no_conflicts(&api, &host, &shared)?;
         let (plan, release) = (self.local.preflight(&host, &run)?, Release::of(&host)?);
         let plan = match self.control_plane {
-            true => plan.join_control_plane(&host, release, shared, self.secrets(&api, &host)?),
+            true => plan.join_control_plane(&host, release, shared, self.fetch_shared_keys(&api, &host)?),
             false => plan.join(&host, release, shared, token),
         };
         run_phases(plan, phase.as_deref(), &run, &host)?;
@@ -128,7 +128,7 @@ impl Join {
     }
 
     /// Fills in the settings that no flag gives from the configuration file.
-    fn complete(&mut self, joining: JoinConfiguration, host: &mut Host) -> anyhow::Result<()> {
+    fn apply_config_file(&mut self, joining: JoinConfiguration, host: &mut Host) -> anyhow::Result<()> {
         let by = joining.discovery.bootstrap_token;
         for (flag, field) in [
             (&mut self.discovery_token, by.token),
@@ -157,7 +157,7 @@ impl Join {
         Ok(())
     }
 
-    fn secrets(&self, api: &Api, host: &Host) -> anyhow::Result<shared_keys::Files> {
+    fn fetch_shared_keys(&self, api: &Api, host: &Host) -> anyhow::Result<shared_keys::Files> {
         let Some(key) = &self.certificate_key else {
             return shared_keys::read(host).with_context(|| {
                 format!(
@@ -168,7 +168,7 @@ impl Join {
                 )
             });
         };
-        let secret = api.find(&format!("{SECRETS}/{CERTS}"))?;
+        let secret = api.find(&format!("{SECRETS}/{CERTS_SECRET}"))?;
         shared_keys::decrypt(
             &secret.context(
                 "Secret kube-system/kubeadm-certs does not exist or has expired: run `kubeadm init phase upload-certs \
@@ -204,12 +204,12 @@ fn discover_by_file(path: &Path) -> anyhow::Result<Kubeconfig> {
         "the server in discovery file {} must be an https:// URL",
         path.display()
     );
-    Kubeconfig::of(field("server")?.parse()?, Some(&bundle), None)
+    Kubeconfig::from_pem(field("server")?.parse()?, Some(&bundle), None)
 }
 
 /// Whether this host would take the name of another control-plane node. Its `reset` would then remove that node from
 /// the cluster.
-fn displaces(host: &Host, servers: &config::Servers) -> bool {
+fn takes_control_plane_name(host: &Host, servers: &config::Servers) -> bool {
     servers.get(host.name()).is_some_and(|at| !host.is_control_plane || at.ip() != host.address().ip())
 }
 
@@ -217,13 +217,13 @@ fn displaces(host: &Host, servers: &config::Servers) -> bool {
 fn check_no_conflicts(api: &Api, host: &Host, shared: &ClusterState) -> anyhow::Result<()> {
     let (name, address) = (host.name(), host.address().ip().to_string());
     let node = api.find(&format!("/api/v1/nodes/{name}"))?.unwrap_or_default();
-    let is_here = crate::node_addresses::includes(&node, &address);
+    let is_here = crate::node_addresses::node_has_address(&node, &address);
     ensure!(
         is_here || !has_condition(&node, "Ready"),
         "a Node with name {name:?} and status \"Ready\" already exists in the cluster: set a different --node-name"
     );
     ensure!(
-        !displaces(host, &shared.servers),
+        !takes_control_plane_name(host, &shared.servers),
         "a control-plane node named {name} already exists: set a different --node-name, or run `kubeadm remove-node \
          {name}` on another control-plane node first"
     );
@@ -233,7 +233,7 @@ fn check_no_conflicts(api: &Api, host: &Host, shared: &ClusterState) -> anyhow::
         "with a virtual IP, all API servers need the same port: set --apiserver-bind-port"
     );
     let known = ClusterState::cached()?;
-    let pins = cluster_state::pins(&files::read(&host.locate(paths::CA.as_ref()))?.unwrap_or_default());
+    let pins = cluster_state::pins(&files::read(&host.resolve_pki_path(paths::CA.as_ref()))?.unwrap_or_default());
     let is_known = pins.is_empty() || cluster_state::pins(&shared.bundle).iter().any(|pin| pins.contains(pin));
     ensure!(
         known.epoch.is_empty() || known.epoch == shared.epoch || files::is_empty(paths::STORE),
@@ -252,7 +252,7 @@ mod tests {
     fn a_control_plane_name_is_reused_only_with_the_same_role_and_address() {
         for (is_control_plane, last, expected) in [(true, 1_u8, false), (true, 2, true), (false, 1, true)] {
             let servers = config::Servers::from([("a".to_owned(), ([192, 0, 2, last], 6443).into())]);
-            assert_eq!(displaces(&config::tests::host(is_control_plane), &servers), expected);
+            assert_eq!(takes_control_plane_name(&config::tests::host(is_control_plane), &servers), expected);
         }
     }
 }

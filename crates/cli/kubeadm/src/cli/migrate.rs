@@ -32,13 +32,13 @@ impl Migrate {
         let blockers = findings.iter().filter(|finding| finding.severity == Severity::Blocker).count();
         output.print(&[json!({"findings": findings})], || {
             let summary = format!("Blockers: {blockers}, warnings: {}\n", findings.len() - blockers);
-            findings.iter().map(text).chain([summary]).collect()
+            findings.iter().map(format_finding).chain([summary]).collect()
         });
         ensure!(blockers == 0, "the cluster is not ready to switch: fix the blockers, and run the check again");
         Ok(())
     }
 }
 
-fn text(Finding { severity, subject, problem, fix, .. }: &Finding) -> String {
+fn format_finding(Finding { severity, subject, problem, fix, .. }: &Finding) -> String {
     format!("[{severity:?}] {subject}: {problem}\n    fix: {fix}\n")
 }

@@ -18,11 +18,11 @@ use std::path::PathBuf;
 
 use anyhow::{Context as _, ensure};
 use clap::{Args, CommandFactory as _, Parser, Subcommand};
-use gosyntax::duration::signed as duration;
+use gosyntax::duration::parse_signed as duration;
 use host_setup::system;
 use host_volumes::Volumes;
 
-use crate::config::{Host, Run};
+use crate::config::{Host, RunOptions};
 use crate::doctor::{self, When};
 use crate::plan::Plan;
 use crate::step::Step;
@@ -158,7 +158,7 @@ struct PhaseArgs {
 
 impl PhaseArgs {
     /// Applies the flags to the options from the configuration file. Flags take precedence.
-    fn complete(&self, mut run: Run) -> Run {
+    fn apply_to(&self, mut run: RunOptions) -> RunOptions {
         run.dry_run |= self.dry_run;
         if !self.skip_phases.is_empty() {
             run.skip_phases.clone_from(&self.skip_phases);
@@ -168,7 +168,7 @@ impl PhaseArgs {
 }
 
 /// Converts the arguments `phase NAME [PART]` to `NAME/PART`.
-fn phase(words: &[String]) -> anyhow::Result<Option<String>> {
+fn parse_phase(words: &[String]) -> anyhow::Result<Option<String>> {
     match words {
         [] => Ok(None),
         [first, names @ ..] if first == "phase" && !names.is_empty() => Ok(Some(names.join("/"))),
@@ -176,13 +176,13 @@ fn phase(words: &[String]) -> anyhow::Result<Option<String>> {
     }
 }
 
-fn run_phases(plan: Plan, phase: Option<&str>, run: &Run, host: &Host) -> anyhow::Result<()> {
+fn run_phases(plan: Plan, phase: Option<&str>, run: &RunOptions, host: &Host) -> anyhow::Result<()> {
     let plan = match phase {
-        Some(phase) => plan.only(phase)?,
+        Some(phase) => plan.only_phase(phase)?,
         None => plan.without(&run.skip_phases)?,
     };
     plan.release().map_or(Ok(()), crate::release::check_unchanged)?;
-    plan.run_within(&run.timeouts, host, run.dry_run)
+    plan.run_with_timeouts(&run.timeouts, host, run.dry_run)
 }
 
 /// The name, addresses and container runtime of this node.
@@ -215,7 +215,7 @@ struct NodeArgs {
 impl NodeArgs {
     /// Applies the flags, which override the configuration file, and detects what neither sets. The address is taken
     /// from the route to `towards`.
-    fn fill(&self, host: &mut Host, towards: Option<&str>) -> anyhow::Result<()> {
+    fn apply_to(&self, host: &mut Host, towards: Option<&str>) -> anyhow::Result<()> {
         let families = host.cluster.networking.service_subnet.families();
         let (node, endpoint) = (&mut host.local.node_registration, &mut host.local.endpoint);
         set(&mut node.name, &self.node_name);
@@ -255,13 +255,13 @@ impl NodeArgs {
             "node-ip may contain only the advertise address and, in a dual-stack cluster, one address of the second \
              IP family"
         );
-        host.has_resolved = std::path::Path::new(crate::paths::RESOLVED).exists();
+        host.has_resolved = std::path::Path::new(crate::paths::SYSTEMD_RESOLV_CONF).exists();
         host.validate()
     }
 
     /// Plans the preflight checks. When a failed run is repeated, those that its own daemons and data would fail are
     /// left out.
-    fn preflight(&self, host: &Host, run: &Run) -> anyhow::Result<Plan> {
+    fn preflight(&self, host: &Host, run: &RunOptions) -> anyhow::Result<Plan> {
         let before = Host::installed()?;
         ensure!(
             before.as_ref().is_none_or(|before| *before == Host { pinned_addresses: None, ..host.clone() }),
@@ -316,13 +316,13 @@ fn set<T: Clone>(field: &mut T, given: &Option<T>) {
 impl Cli {
     pub fn read<T: Into<std::ffi::OsString> + Clone>(words: impl IntoIterator<Item = T>) -> Result<Self, clap::Error> {
         let mut words = Vec::<std::ffi::OsString>::from_iter(words.into_iter().map(Into::into));
-        command_first(&mut words);
+        move_kubeconfig_flag(&mut words);
         clap::FromArgMatches::from_arg_matches(&with_pflag_rules(Self::command()).try_get_matches_from(words)?)
     }
 }
 
 /// Moves a leading `--kubeconfig` behind the subcommand that it belongs to. Upstream accepts either order.
-fn command_first(words: &mut [std::ffi::OsString]) {
+fn move_kubeconfig_flag(words: &mut [std::ffi::OsString]) {
     let command = match words.get(1).and_then(|word| word.to_str()) {
         Some("--kubeconfig") => 3,
         Some(word) if word.starts_with("--kubeconfig=") => 2,
@@ -379,13 +379,13 @@ pub fn run(cli: Cli) -> anyhow::Result<()> {
         Command::Migrate(args) => args.run(),
         Command::Config(args) => args.run(),
         Command::Volumes { command, kubeconfig, output } => command
-            .run(&volumes::of(&Host::current()?, kubeconfig.as_deref())?)
+            .run(&volumes::volume_host(&Host::current()?, kubeconfig.as_deref())?)
             .map(|(json, text)| output.print(&[json], || text)),
         Command::VirtualIp => crate::virtual_ip::run(&Host::control_plane()?),
-        Command::OpenFirewall { networks } => firewall::open(&firewall::traffic(&Host::current()?), &networks),
+        Command::OpenFirewall { networks } => firewall::open(&firewall::required_traffic(&Host::current()?), &networks),
         Command::Doctor(args) => doctor::run(Host::current()?, args),
-        Command::Explain(Explain::Pod(args)) => explain::pod(&args),
-        Command::Explain(Explain::Decision(args)) => explain::decision(&args),
+        Command::Explain(Explain::Pod(args)) => explain::explain_pod(&args),
+        Command::Explain(Explain::Decision(args)) => explain::explain_decision(&args),
         Command::Version { output } => {
             print!("{}", version(output.as_deref()));
             Ok(())

@@ -6,14 +6,14 @@ use anyhow::ensure;
 use clap::Args;
 use host_setup::{files, system};
 
-use super::{PhaseArgs, phase, run_phases, set};
+use super::{PhaseArgs, parse_phase, run_phases, set};
 use crate::cluster_state::ClusterState;
-use crate::config::{Host, Purpose};
-use crate::members::{self, Members};
+use crate::config::{ConfigCommand, Host};
+use crate::members::{self, StoreMembership};
 use crate::plan::Plan;
 use crate::{backup, cleanup, fence, paths, removal, volumes};
 
-const OTHERS_ARE_OFF: &str = "too few control-plane nodes answer, so this node cannot be removed from its cluster. \
+const NO_QUORUM_ERROR: &str = "too few control-plane nodes answer, so this node cannot be removed from its cluster. \
     Reset it only for a restore; `kubeadm recover quorum` continues a cluster whose other control-plane nodes are lost.";
 
 #[derive(Debug, Args)]
@@ -48,15 +48,15 @@ pub struct Reset {
 
 impl Reset {
     pub fn run(self) -> anyhow::Result<()> {
-        let run = self.steps.complete(Host::default().overlay(self.config.as_deref(), Purpose::Reset)?);
-        let (phase, mut host) = (phase(&self.words)?, Host::installed().ok().flatten().unwrap_or_default());
+        let run = self.steps.apply_to(Host::default().load_config_file(self.config.as_deref(), ConfigCommand::Reset)?);
+        let (phase, mut host) = (parse_phase(&self.words)?, Host::installed().ok().flatten().unwrap_or_default());
         set(&mut host.local.node_registration.cri_socket, &self.cri_socket.or(run.resetting.cri_socket.clone()));
         let cert_dir = self.cert_dir.or(run.resetting.certificates_dir.clone());
         if let Some(dir) = cert_dir.filter(|dir| dir != std::path::Path::new(paths::PKI)) {
             host.cluster.certificates_dir = Some(dir);
         }
         let (is_last, is_cleanup) =
-            (is_last(&host), phase.as_deref().is_some_and(|phase| phase.starts_with("cleanup-node")));
+            (is_last_control_plane(&host), phase.as_deref().is_some_and(|phase| phase.starts_with("cleanup-node")));
         ensure!(
             !is_cleanup || !host.has_store() || members::has_left(&host),
             "the cleanup-node phase would delete the data of a store member: run the remove-etcd-member phase first, \
@@ -67,16 +67,16 @@ impl Reset {
             preflight()?;
         }
         // A fenced node has no membership to remove, because its cluster was recovered without it.
-        let mut has_nothing_to_leave = !host.is_control_plane || is_last || fence::is_set();
+        let mut has_nothing_to_leave = !host.is_control_plane || is_last || fence::is_fenced();
         let is_checked = phase.is_none() && !skips("preflight") && !skips("remove-etcd-member");
         if is_checked && !has_nothing_to_leave && !removal::can_leave(&host)? {
-            eprintln!("warning: {OTHERS_ARE_OFF}");
+            eprintln!("warning: {NO_QUORUM_ERROR}");
             has_nothing_to_leave = true;
         }
         let leaves = if host.is_control_plane { !has_nothing_to_leave } else { !host.name().is_empty() };
         if leaves
             && !skips("preflight")
-            && let Ok(volumes) = volumes::of(&host, None)
+            && let Ok(volumes) = volumes::volume_host(&host, None)
         {
             volumes.check_reset(host.name(), self.abandon_volumes)?;
         }
@@ -87,7 +87,7 @@ impl Reset {
                 "All pods, cluster configuration and cluster data on this host"
             })?;
         }
-        let occasion = if fence::is_set() { "superseded" } else { "reset" };
+        let occasion = if fence::is_fenced() { "superseded" } else { "reset" };
         let store = (!backup::stopped::data_dirs().is_empty()).then(|| backup::new_path(occasion));
         let may_have_last_keys = (has_nothing_to_leave || skips("remove-etcd-member"))
             && host.is_control_plane
@@ -128,8 +128,8 @@ fn preflight() -> anyhow::Result<()> {
 
 /// Whether this is the last control-plane node. A node whose join was interrupted may be a voting member without being
 /// listed as an API server.
-fn is_last(host: &Host) -> bool {
-    let members = host.has_store().then(|| Members::of(host).and_then(|mut store| store.list()).ok()).flatten();
+fn is_last_control_plane(host: &Host) -> bool {
+    let members = host.has_store().then(|| StoreMembership::of(host).and_then(|mut store| store.list()).ok()).flatten();
     let voters = members.iter().flatten().filter(|member| !member.is_learner()).count();
     voters <= 1 && ClusterState::cached().unwrap_or_default().servers.keys().all(|name| name == host.name())
 }

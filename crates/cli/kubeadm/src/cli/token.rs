@@ -13,20 +13,20 @@ use serde_json::{Value, json};
 use super::output::{self, Output};
 use super::{duration, set};
 use crate::cluster_state::ClusterState;
-use crate::config::{BootstrapToken, Host, Purpose};
+use crate::config::{BootstrapToken, ConfigCommand, Host};
 use crate::token::{Token, ValidatedToken};
 
-const ADMIN: &str = "/etc/kubernetes/admin.conf";
+const ADMIN_KUBECONFIG: &str = "/etc/kubernetes/admin.conf";
 
 /// Returns the first path of a list such as `KUBECONFIG`.
 fn first_file(list: &str) -> Result<PathBuf, std::convert::Infallible> {
-    Ok(list.split(':').find(|path| !path.is_empty()).unwrap_or(ADMIN).into())
+    Ok(list.split(':').find(|path| !path.is_empty()).unwrap_or(ADMIN_KUBECONFIG).into())
 }
 
 #[derive(Debug, Args)]
 pub struct Tokens {
     /// Kubeconfig file used to connect to the API server
-    #[arg(long, global = true, env = "KUBECONFIG", default_value = ADMIN, value_parser = first_file)]
+    #[arg(long, global = true, env = "KUBECONFIG", default_value = ADMIN_KUBECONFIG, value_parser = first_file)]
     kubeconfig: PathBuf,
     /// Print the result without creating or deleting any token
     #[arg(long, global = true)]
@@ -102,7 +102,7 @@ impl Tokens {
     }
 
     fn create(&self, spec: &Create) -> anyhow::Result<()> {
-        let (grants, api) = (spec.grants()?, Api::from_file(&self.kubeconfig)?);
+        let (grants, api) = (spec.validated_tokens()?, Api::from_file(&self.kubeconfig)?);
         let mut output = grants[0].token.text();
         if spec.print_join_command {
             let server = client::kubeconfig::read(&self.kubeconfig)?.server;
@@ -120,8 +120,8 @@ impl Tokens {
 
 impl Create {
     /// Returns at least one token. The flags apply to the first.
-    fn grants(&self) -> anyhow::Result<Vec<ValidatedToken>> {
-        let mut all = Host::default().overlay(self.config.as_deref(), Purpose::Init)?.bootstrap_tokens;
+    fn validated_tokens(&self) -> anyhow::Result<Vec<ValidatedToken>> {
+        let mut all = Host::default().load_config_file(self.config.as_deref(), ConfigCommand::Init)?.bootstrap_tokens;
         all.resize_with(all.len().max(1), Default::default);
         set(&mut all[0].token, &self.token.as_ref().map(|token| Some(token.text())));
         set(&mut all[0].ttl, &self.ttl);
@@ -132,7 +132,7 @@ impl Create {
     }
 }
 
-fn read(secret: &Value) -> BootstrapToken {
+fn token_from_secret(secret: &Value) -> BootstrapToken {
     let text = |key: &str| {
         String::from_utf8(base64::prelude::BASE64_STANDARD.decode(secret["data"][key].as_str()?).ok()?).ok()
     };
@@ -148,8 +148,11 @@ fn read(secret: &Value) -> BootstrapToken {
 }
 
 fn list(api: &Api, output: &Output) -> anyhow::Result<()> {
-    let all: Vec<_> =
-        api.list(&format!("{SECRETS}?fieldSelector=type%3Dbootstrap.kubernetes.io/token"))?.iter().map(read).collect();
+    let all: Vec<_> = api
+        .list(&format!("{SECRETS}?fieldSelector=type%3Dbootstrap.kubernetes.io/token"))?
+        .iter()
+        .map(token_from_secret)
+        .collect();
     let object = |one: &BootstrapToken| {
         json!({"apiVersion": output::API_VERSION, "kind": "BootstrapToken", "token": one.token, "description": one.description,
             "expires": one.expires, "usages": one.usages, "groups": one.groups})

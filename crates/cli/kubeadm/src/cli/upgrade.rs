@@ -7,13 +7,13 @@ use clap::{Args, Subcommand};
 use daemon::flags::BooleanArg as _;
 use features::Version;
 use serde_json::Value;
-use version_move::{Move, Versions, choice};
+use version_move::{VersionMove, Versions, choice};
 
-use crate::config::{Host, Purpose, Run, Timeouts, UpgradeConfiguration, UpgradeOptions};
-use crate::deferred::Write;
+use crate::config::{ConfigCommand, Host, RunOptions, Timeouts, UpgradeConfiguration, UpgradeOptions};
+use crate::deferred::DeferredWrite;
 use crate::paths::{CURRENT, PKI};
 use crate::plan::Plan;
-use crate::release::state::State;
+use crate::release::state::UpgradeState;
 use crate::release::{self, Release};
 use crate::step::Step;
 use crate::{backup, cluster_state, daemons, rollback, upgrade};
@@ -86,7 +86,7 @@ pub struct Target {
 }
 
 /// Selects a subcommand's section of an UpgradeConfiguration.
-type Section = fn(UpgradeConfiguration) -> UpgradeOptions;
+type SectionSelector = fn(UpgradeConfiguration) -> UpgradeOptions;
 
 impl Target {
     /// Returns the host after the upgrade, the cluster's Kubernetes version and the target's, and the file's options and
@@ -94,16 +94,16 @@ impl Target {
     fn read(
         &self,
         now: &Host,
-        section: Section,
+        section: SectionSelector,
     ) -> anyhow::Result<(Host, Option<[Version; 2]>, UpgradeOptions, Timeouts)> {
         let (new, run) = self.host(now)?;
         let (timeouts, options) = (run.upgrading.timeouts.clone(), section(run.upgrading));
         let requested = choice::requested_move(self.version.as_deref().or(options.kubernetes_version.as_deref()))?;
         let is_needed = !self.ignore_stored_config || requested.is_some();
-        let stored = is_needed.then(|| version_move::stored::of(&stored_config(now)?)).transpose()?;
+        let stored = is_needed.then(|| version_move::stored::configured_version(&stored_config(now)?)).transpose()?;
         let target =
             choice::for_upgrade(requested, run.kubernetes_version, stored.unwrap_or(now.kubernetes_versions.others))?;
-        choice::check_extra_args(&daemons::settings(&new), new.kubernetes_versions)?;
+        choice::check_extra_args(&daemons::version_sensitive_settings(&new), new.kubernetes_versions)?;
         if !self.ignore_preflight_errors.is_empty() || !options.ignore_preflight_errors.is_empty() {
             eprintln!(
                 "warning: --ignore-preflight-errors has no effect: use --skip-phases=preflight to skip the checks"
@@ -115,17 +115,17 @@ impl Target {
         Ok((new, stored.map(|stored| [stored, target]), options, timeouts))
     }
 
-    fn host(&self, now: &Host) -> anyhow::Result<(Host, Run)> {
+    fn host(&self, now: &Host) -> anyhow::Result<(Host, RunOptions)> {
         let own = Host { lacks_load_balancer_unit: false, ..now.clone() };
         let mut new = if self.ignore_stored_config { own } else { with_stored_config(now)? };
         let cluster_virtual_ip = new.virtual_ip();
-        let run = new.overlay(self.config.as_deref(), Purpose::Init)?;
+        let run = new.load_config_file(self.config.as_deref(), ConfigCommand::Init)?;
         for phase in &run.skip_phases {
             super::init::disable_addon(&mut new.cluster, phase);
         }
         ensure!(new.has_store() == now.has_store(), "an upgrade cannot switch between etcd.local and etcd.external");
         ensure!(
-            new.cert_dir() == now.cert_dir() || crate::cert_dir::is_same(new.cert_dir(), PKI.as_ref()),
+            new.cert_dir() == now.cert_dir() || crate::cert_dir::is_same_directory(new.cert_dir(), PKI.as_ref()),
             "to change certificatesDir, first move the files and make {PKI} a symlink to the new directory"
         );
         ensure!(run.joining.is_none(), "upgrade does not accept a JoinConfiguration: use an InitConfiguration");
@@ -168,7 +168,7 @@ impl Target {
         if self.config.is_some() {
             crate::component_configs::check(&new)?;
         }
-        new.complete_endpoint();
+        new.add_endpoint_port();
         Ok((new, run))
     }
 }
@@ -185,7 +185,7 @@ fn stored_config(now: &Host) -> anyhow::Result<Value> {
 fn with_stored_config(now: &Host) -> anyhow::Result<Host> {
     let stored = stored_config(now)?;
     // A change that admission has deferred already applies to this host.
-    let deferred = if Write::Config.is_deferred() { cluster_state::after_upload(&stored)? } else { None };
+    let deferred = if DeferredWrite::Config.is_deferred() { cluster_state::preview_upload(&stored)? } else { None };
     cluster_state::with_config(now, &deferred.unwrap_or(stored))
 }
 
@@ -197,18 +197,18 @@ impl Upgrade {
         match self {
             Self::Plan(target) => {
                 let (new, versions, ..) = target.read(&now, |all| all.plan)?;
-                let (release, moving) = (Release::of(&new)?, Move::plan(&new, versions)?);
+                let (release, moving) = (Release::of(&new)?, VersionMove::plan(&new, versions)?);
                 let changes = release.changes().join(", ");
                 let changes = if changes.is_empty() { "no flag or configuration changes" } else { &changes };
                 println!("CURRENT  {running}\nTARGET   {}\nCHANGES  {changes}", release.name);
                 match &state {
-                    State::Upgrading { from: origin, .. } | State::RollingBack { from: origin, .. } => {
+                    UpgradeState::Upgrading { from: origin, .. } | UpgradeState::RollingBack { from: origin, .. } => {
                         println!(
                             "An upgrade or rollback was interrupted, and some components may still run {origin}. Run \
                              that command again."
                         )
                     }
-                    State::Stale { running, .. } => {
+                    UpgradeState::Stale { running, .. } => {
                         println!("Components still run {running}. Run: kubeadm upgrade apply")
                     }
                     _ if release.name == running && moving.is_some() => {}
@@ -221,7 +221,7 @@ impl Upgrade {
                 if let Some([stored, _]) = versions {
                     version_move::print_version(stored, moving.is_some());
                 }
-                moving.as_ref().map_or(Ok(()), Move::show)
+                moving.as_ref().map_or(Ok(()), VersionMove::show)
             }
             Self::Diff(target) => {
                 let (mut new, versions, ..) = target.read(&now, |all| all.diff)?;
@@ -246,11 +246,11 @@ impl Upgrade {
 }
 
 impl Apply {
-    fn run(self, now: &Host, state: &State, section: Section) -> anyhow::Result<()> {
+    fn run(self, now: &Host, state: &UpgradeState, section: SectionSelector) -> anyhow::Result<()> {
         let running = state.current();
         let Self { target, dry_run, skip_phases, certificate_renewal, etcd_upgrade, yes, force } = self;
         // A deferred change is recorded with the running release, so it must be recorded with the next one too.
-        let uploads = target.config.is_some() || Write::Config.is_deferred();
+        let uploads = target.config.is_some() || DeferredWrite::Config.is_deferred();
         let (new, versions, options, timeouts) = target.read(now, section)?;
         crate::lease_store::check_change(now, &new)?;
         let dry_run = dry_run || options.dry_run;
@@ -282,21 +282,21 @@ impl Apply {
             let checked = checked.and_then(|()| crate::doctor::kernel::features(&new));
             checked.context("preflight failed (--skip-phases=preflight skips it)")?;
         }
-        let (name, moving) = (release.name.clone(), Move::plan(&new, versions)?);
-        if let Some(report) = moving.as_ref().map(Move::check).transpose()?.flatten() {
-            report.confirm(yes || force || options.force_upgrade || dry_run)?;
+        let (name, moving) = (release.name.clone(), VersionMove::plan(&new, versions)?);
+        if let Some(report) = moving.as_ref().map(VersionMove::check).transpose()?.flatten() {
+            report.always_confirm(yes || force || options.force_upgrade || dry_run)?;
         }
         let schedule = backup::schedule::predates_timer(&new).then(|| Step::ScheduleBackups.best_effort());
-        let last = Plan::upgraded(&new, uploads).then("scheduled-backups", schedule).without(&after)?;
-        Plan::prepare(now, Some(release), backup::new_path("upgrade"))
+        let last = Plan::after_upgrade(&new, uploads).then("scheduled-backups", schedule).without(&after)?;
+        Plan::prepare_upgrade(now, Some(release), backup::new_path("upgrade"))
             .without(&before)?
-            .run_within(&timeouts, now, dry_run)?;
+            .run_with_timeouts(&timeouts, now, dry_run)?;
         let transition = state.upgrade(&name);
         // Changing only the Kubernetes version restarts just the daemons whose version changes.
         if moving.is_none() || transition.from != name {
             upgrade::apply(&transition, &new, &timeouts, dry_run)?;
-            last.run_within(&timeouts, &new, dry_run)?;
+            last.run_with_timeouts(&timeouts, &new, dry_run)?;
         }
-        moving.map_or(Ok(()), |moving| moving.run(dry_run, || last.run_within(&timeouts, &new, dry_run)))
+        moving.map_or(Ok(()), |moving| moving.run(dry_run, || last.run_with_timeouts(&timeouts, &new, dry_run)))
     }
 }

@@ -7,12 +7,12 @@ use host_setup::files;
 use host_setup::yaml::{self, documents};
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
-use version_move::named;
+use version_move::parse_kubeadm_version;
 
-use super::{API_VERSION, Cluster, Host, Purpose, Run, ignored_fields};
+use super::{API_VERSION, Cluster, ConfigCommand, Host, RunOptions, ignored_fields};
 
 const OLD_VERSION: &str = "kubeadm.k8s.io/v1beta3";
-const FLAGS: [&str; 5] = [
+const EXTRA_ARGS_FIELDS: [&str; 5] = [
     "/apiServer/extraArgs",
     "/controllerManager/extraArgs",
     "/scheduler/extraArgs",
@@ -22,14 +22,14 @@ const FLAGS: [&str; 5] = [
 
 impl Host {
     /// Replaces the host's settings with the documents of a configuration file, if one is given.
-    pub fn overlay(&mut self, path: Option<&Path>, purpose: Purpose) -> anyhow::Result<Run> {
-        let Some(path) = path else { return Ok(Run::default()) };
-        self.overlay_text(&files::text(path)?, purpose)
+    pub fn load_config_file(&mut self, path: Option<&Path>, purpose: ConfigCommand) -> anyhow::Result<RunOptions> {
+        let Some(path) = path else { return Ok(RunOptions::default()) };
+        self.load_config_text(&files::text(path)?, purpose)
             .with_context(|| format!("invalid configuration file {}", path.display()))
     }
 
-    pub fn overlay_text(&mut self, text: &str, purpose: Purpose) -> anyhow::Result<Run> {
-        let (mut run, mut joining, mut resetting) = (Run::default(), None, Default::default());
+    pub fn load_config_text(&mut self, text: &str, purpose: ConfigCommand) -> anyhow::Result<RunOptions> {
+        let (mut run, mut joining, mut resetting) = (RunOptions::default(), None, Default::default());
         let (mut upgrading, mut configures_podnet, mut kubernetes_version) = (Default::default(), false, None);
         for document in migrate(text)? {
             let any: Value = parse(&document)?;
@@ -58,14 +58,14 @@ impl Host {
                 ignored_fields::check_fields(&any)?.iter().for_each(|warning| eprintln!("warning: {warning}"));
             }
             kubernetes_version =
-                any["kubernetesVersion"].as_str().and_then(|it| named(it).ok()?).or(kubernetes_version);
+                any["kubernetesVersion"].as_str().and_then(|it| parse_kubeadm_version(it).ok()?).or(kubernetes_version);
             configures_podnet |= !any["podnet"].is_null();
             if kind == purpose.kind() {
                 run = decode(&document)?;
             }
         }
         self.local.node_registration.name.make_ascii_lowercase();
-        Ok(Run { joining, resetting, upgrading, configures_podnet, kubernetes_version, ..run })
+        Ok(RunOptions { joining, resetting, upgrading, configures_podnet, kubernetes_version, ..run })
     }
 
     /// Renders the configuration as a file that `--config` accepts.
@@ -93,7 +93,7 @@ impl Cluster {
         self.dns.pods = self.dns.pods.or(before.dns.pods);
         self.cni_bin_dir = self.cni_bin_dir.or_else(|| before.cni_bin_dir.clone());
         self.virtual_ip =
-            self.virtual_ip.or_else(|| before.virtual_ip.clone()).filter(|ip| ip != super::virtual_ip::NONE);
+            self.virtual_ip.or_else(|| before.virtual_ip.clone()).filter(|ip| ip != super::virtual_ip::NO_VIRTUAL_IP);
         self.ingress = self.ingress.or(before.ingress).filter(|is_on| *is_on);
         self.monitoring = self.monitoring.or(before.monitoring).filter(|is_on| *is_on);
         self.ingress_image = self.ingress_image.or_else(|| before.ingress_image.clone());
@@ -110,7 +110,7 @@ fn parse<T: DeserializeOwned>(document: &str) -> anyhow::Result<T> {
 /// Decodes a document as Go does, where an empty value counts as unset. An error names its line in the file.
 fn decode<T: DeserializeOwned>(document: &str) -> anyhow::Result<T> {
     let (given, mut pruned): (Value, Value) = (parse(document)?, parse(document)?);
-    prune(&mut pruned);
+    remove_empty_values(&mut pruned);
     if pruned == given {
         return parse(document);
     }
@@ -123,19 +123,19 @@ fn decode<T: DeserializeOwned>(document: &str) -> anyhow::Result<T> {
     })
 }
 
-fn prune(value: &mut Value) {
+fn remove_empty_values(value: &mut Value) {
     match value {
-        Value::Array(items) => items.iter_mut().for_each(prune),
+        Value::Array(items) => items.iter_mut().for_each(remove_empty_values),
         Value::Object(fields) => {
             fields.retain(|_, value| !value.is_null() && value != "");
             fields.retain(|name, value| name != "bindPort" || value.as_u64() != Some(0));
-            fields.values_mut().for_each(prune);
+            fields.values_mut().for_each(remove_empty_values);
         }
         _ => {}
     }
 }
 
-impl Purpose {
+impl ConfigCommand {
     fn kind(self) -> &'static str {
         match self {
             Self::Init => "InitConfiguration",
@@ -153,7 +153,7 @@ pub fn migrate(text: &str) -> anyhow::Result<Vec<String>> {
     let health = values.iter_mut().find_map(|value| take(value, "apiServer", "timeoutForControlPlane"));
     for (document, mut old) in all.iter_mut().zip(values).filter(|(_, value)| value["apiVersion"] == OLD_VERSION) {
         old["apiVersion"] = API_VERSION.into();
-        for path in FLAGS {
+        for path in EXTRA_ARGS_FIELDS {
             if let Some(flags) = old.pointer_mut(path)
                 && let Some(by_name) = flags.as_object()
             {
@@ -184,7 +184,7 @@ mod tests {
     #[test]
     fn v1beta3_is_read_and_the_settings_of_one_run_are_not_stored() {
         let mut host = Host::default();
-        let run = host.overlay_text(OLD, Purpose::Init).expect("valid");
+        let run = host.load_config_text(OLD, ConfigCommand::Init).expect("valid");
         assert_eq!(json!(host.cluster.api_server.extra_args), json!([{"name": "v", "value": "2"}]));
         assert_eq!(
             [run.timeouts.control_plane_component_health_check, run.bootstrap_tokens[0].ttl].map(|d| d.as_mins()),
@@ -201,14 +201,14 @@ mod tests {
         host.cluster.proxy.disabled = Some(true);
         host.cluster.encryption_algorithm = Some("RSA-2048".into());
         let before = host.clone();
-        host.overlay_text(
+        host.load_config_text(
             &format!("{head}\ncontrolPlaneEndpoint:\nnetworking: {{podSubnet: '', dnsDomain: ''}}"),
-            Purpose::Init,
+            ConfigCommand::Init,
         )
         .expect("valid");
         assert_eq!(host, before);
         let said = host
-            .overlay_text(&format!("{head}\ntypo: 1\nclusterName: sesame\ndns:"), Purpose::Init)
+            .load_config_text(&format!("{head}\ntypo: 1\nclusterName: sesame\ndns:"), ConfigCommand::Init)
             .err()
             .expect("refused")
             .to_string();
@@ -224,7 +224,7 @@ mod tests {
             ("monitoring: false, ingressImage: default", false),
         ] {
             let text = format!("{{apiVersion: {API_VERSION}, kind: ClusterConfiguration, {fields}}}");
-            host.overlay_text(&text, Purpose::Init).expect("valid");
+            host.load_config_text(&text, ConfigCommand::Init).expect("valid");
             assert_eq!(host.cluster.monitoring, is_set.then_some(true));
             assert_eq!(host.cluster.ingress_image.as_deref(), is_set.then_some("a.test/traefik:1"));
         }
@@ -234,7 +234,7 @@ mod tests {
     fn a_port_of_zero_is_not_set() {
         let text = "{apiVersion: kubeadm.k8s.io/v1beta4, kind: InitConfiguration, localAPIEndpoint: {bindPort: 0}}";
         let mut host = Host::default();
-        host.overlay_text(text, Purpose::Init).expect("valid");
+        host.load_config_text(text, ConfigCommand::Init).expect("valid");
         assert_eq!(host.address().port(), 6443);
     }
 
@@ -242,7 +242,7 @@ mod tests {
     fn a_nodes_name_is_taken_in_lower_case() {
         let text = "{apiVersion: kubeadm.k8s.io/v1beta4, kind: InitConfiguration, nodeRegistration: {name: Abc}}";
         let mut host = Host::default();
-        host.overlay_text(text, Purpose::Init).expect("valid");
+        host.load_config_text(text, ConfigCommand::Init).expect("valid");
         assert_eq!(host.name(), "abc");
     }
 
@@ -258,7 +258,7 @@ mod tests {
     fn an_upgrade_configuration_has_options_for_each_subcommand() {
         let read = |body: &str| {
             let text = format!("apiVersion: {API_VERSION}\nkind: UpgradeConfiguration\n{body}");
-            Host::default().overlay_text(&text, Purpose::Init).map(|run| run.upgrading)
+            Host::default().load_config_text(&text, ConfigCommand::Init).map(|run| run.upgrading)
         };
         let all = read("apply: {dryRun: true, forceUpgrade: true}\nnode: {skipPhases: [addon]}").expect("valid");
         assert!(all.apply.dry_run && !all.node.dry_run && all.node.skip_phases == ["addon"]);
@@ -270,7 +270,7 @@ mod tests {
         let mut host = Host::default();
         for node in ["{criSocket: /crio.sock}", "{}"] {
             let text = format!("{{apiVersion: {API_VERSION}, kind: InitConfiguration, nodeRegistration: {node}}}");
-            host.overlay_text(&text, Purpose::Init).expect("valid");
+            host.load_config_text(&text, ConfigCommand::Init).expect("valid");
             assert_eq!(host.local.node_registration.cri_socket, "/crio.sock");
         }
     }

@@ -14,23 +14,23 @@ type FieldCheck = fn(&Value) -> anyhow::Result<Option<&'static str>>;
 
 const FIELDS: [(&str, FieldCheck); 20] = [
     ("kubernetesVersion", |value| requested(Some(value.as_str().unwrap_or_default())).map(|_| None)),
-    ("imageRepository", image),
-    ("dns.imageTag", image),
-    ("dns.imageRepository", image),
-    ("etcd.local.imageRepository", image),
-    ("nodeRegistration.imagePullPolicy", image),
-    ("nodeRegistration.imagePullSerial", image),
+    ("imageRepository", check_image),
+    ("dns.imageTag", check_image),
+    ("dns.imageRepository", check_image),
+    ("etcd.local.imageRepository", check_image),
+    ("nodeRegistration.imagePullPolicy", check_image),
+    ("nodeRegistration.imagePullSerial", check_image),
     ("unmountFlags", |_| Ok(Some("remaining mounts are always unmounted with MNT_DETACH"))),
-    ("etcd.local.imageTag", image),
-    ("encryptionAlgorithm", algorithm),
-    ("etcd.local.dataDir", data),
-    ("apiServer.extraVolumes", volumes),
-    ("controllerManager.extraVolumes", volumes),
-    ("scheduler.extraVolumes", volumes),
-    ("featureGates", gates),
-    ("patches.directory", patches),
-    ("apply.patches.directory", patches),
-    ("node.patches.directory", patches),
+    ("etcd.local.imageTag", check_image),
+    ("encryptionAlgorithm", check_algorithm),
+    ("etcd.local.dataDir", check_data_dir),
+    ("apiServer.extraVolumes", check_volumes),
+    ("controllerManager.extraVolumes", check_volumes),
+    ("scheduler.extraVolumes", check_volumes),
+    ("featureGates", check_feature_gates),
+    ("patches.directory", check_patches),
+    ("apply.patches.directory", check_patches),
+    ("node.patches.directory", check_patches),
     ("timeouts.tlsBootstrap", |_| Ok(Some("the timeout is fixed at 30s per certificate"))),
     ("timeouts.upgradeManifests", |_| Ok(Some("components run as systemd units, not static pods"))),
 ];
@@ -47,21 +47,21 @@ pub fn check_fields(document: &Value) -> anyhow::Result<Vec<String>> {
     Ok(warnings)
 }
 
-fn image(_: &Value) -> anyhow::Result<Option<&'static str>> {
+fn check_image(_: &Value) -> anyhow::Result<Option<&'static str>> {
     Ok(Some("components run from the package's binaries, and the container runtime selects the sandbox image"))
 }
 
-fn patches(_: &Value) -> anyhow::Result<Option<&'static str>> {
+fn check_patches(_: &Value) -> anyhow::Result<Option<&'static str>> {
     bail!("not supported, because components run as systemd units: use extraArgs or a systemd drop-in")
 }
 
-fn algorithm(value: &Value) -> anyhow::Result<Option<&'static str>> {
+fn check_algorithm(value: &Value) -> anyhow::Result<Option<&'static str>> {
     let names = Vec::from_iter(pki::key::Algorithm::ALL.iter().map(|algorithm| algorithm.name()));
     ensure!(names.iter().any(|name| value == name), "must be one of {}", names.join(", "));
     Ok(None)
 }
 
-fn data(value: &Value) -> anyhow::Result<Option<&'static str>> {
+fn check_data_dir(value: &Value) -> anyhow::Result<Option<&'static str>> {
     match value.as_str() {
         Some(paths::STORE) => Ok(None),
         Some("/var/lib/etcd") => Ok(Some("the data directory is always /var/lib/kube-store")),
@@ -69,7 +69,7 @@ fn data(value: &Value) -> anyhow::Result<Option<&'static str>> {
     }
 }
 
-fn volumes(value: &Value) -> anyhow::Result<Option<&'static str>> {
+fn check_volumes(value: &Value) -> anyhow::Result<Option<&'static str>> {
     let are_in_place = each(value).all(|volume| volume["hostPath"] == volume["mountPath"]);
     ensure!(
         are_in_place,
@@ -81,7 +81,7 @@ fn volumes(value: &Value) -> anyhow::Result<Option<&'static str>> {
         .then_some("components read host files directly; to allow writes, set ReadWritePaths= in a systemd drop-in"))
 }
 
-fn gates(value: &Value) -> anyhow::Result<Option<&'static str>> {
+fn check_feature_gates(value: &Value) -> anyhow::Result<Option<&'static str>> {
     ensure!(
         value["RootlessControlPlane"] != true,
         "RootlessControlPlane is not supported: the systemd units run as root with restricted capabilities"

@@ -13,8 +13,8 @@ use std::num::NonZeroU16;
 use std::path::Path;
 
 use anyhow::{Context, ensure};
-use gosyntax::duration::signed as duration;
-use host_setup::certs::{Dirs, Wanted};
+use gosyntax::duration::parse_signed as duration;
+use host_setup::certs::{Dirs, RequiredCredentials};
 use host_setup::files;
 use host_setup::rest::Api;
 use host_setup::store_client::TlsFiles;
@@ -70,7 +70,8 @@ impl Host {
 
     /// Upstream would verify etcd with the system's CAs. Installers omit `caFile` in files that only select images.
     pub fn require_etcd_ca(&self) -> anyhow::Result<()> {
-        let lacks_ca = self.cluster.etcd.external.iter().any(|etcd| etcd.ca_file.is_empty() && etcd.uses("https"));
+        let lacks_ca =
+            self.cluster.etcd.external.iter().any(|etcd| etcd.ca_file.is_empty() && etcd.uses_scheme("https"));
         ensure!(!lacks_ca, "etcd.external: caFile is required to run a cluster with https endpoints");
         Ok(())
     }
@@ -137,7 +138,7 @@ impl Host {
     fn validate_names(&self) -> anyhow::Result<()> {
         let (cluster, store) = (&self.cluster, &self.cluster.etcd.local);
         ensure!(self.address().port() != 0, "the API server's port cannot be 0");
-        let server = self.server(&Servers::new());
+        let server = self.api_server_url(&Servers::new());
         let has_port = server.rsplit_once(':').is_some_and(|(_, port)| port.parse::<NonZeroU16>().is_ok());
         ensure!(
             has_port && server.parse::<http::Uri>().is_ok_and(|uri| uri.path() == "/"),
@@ -177,7 +178,7 @@ impl Host {
     }
 
     /// Adds the port to a `controlPlaneEndpoint` that has none, because other hosts do not know this host's port.
-    pub fn complete_endpoint(&mut self) {
+    pub fn add_endpoint_port(&mut self) {
         if !self.cluster.control_plane_endpoint.is_empty() {
             self.cluster.control_plane_endpoint = self.endpoint(&Servers::new());
         }
@@ -189,7 +190,7 @@ impl Host {
     }
 
     /// Translates a path in [`paths::PKI`] to [`Host::cert_dir`]. Other paths are unchanged.
-    pub fn locate(&self, path: &Path) -> std::path::PathBuf {
+    pub fn resolve_pki_path(&self, path: &Path) -> std::path::PathBuf {
         path.strip_prefix(paths::PKI).map_or_else(|_| path.to_owned(), |name| self.cert_dir().join(name))
     }
 
@@ -207,7 +208,7 @@ impl Host {
         [self.address().ip()].into_iter().chain(self.second_address)
     }
 
-    pub fn at(&self, port: u16) -> SocketAddr {
+    pub fn address_with_port(&self, port: u16) -> SocketAddr {
         SocketAddr::new(self.address().ip(), port)
     }
 
@@ -237,7 +238,7 @@ impl Host {
         Ok(client::kubeconfig::read(&paths::etc(file))?)
     }
 
-    pub fn validity(&self) -> SignedDuration {
+    pub fn certificate_validity(&self) -> SignedDuration {
         duration(&self.cluster.certificate_validity_period).unwrap_or(pki::authority::LEAF_LIFETIME)
     }
 
@@ -259,13 +260,13 @@ impl Host {
         }
     }
 
-    pub fn server(&self, servers: &Servers) -> String {
+    pub fn api_server_url(&self, servers: &Servers) -> String {
         format!("https://{}", self.endpoint(servers))
     }
 
     /// Returns the certificates and kubeconfigs that the host needs.
-    pub fn wanted(&self, servers: &Servers) -> Wanted {
-        let (server, layout) = (self.server(servers), self.layout());
+    pub fn wanted(&self, servers: &Servers) -> RequiredCredentials {
+        let (server, layout) = (self.api_server_url(servers), self.pki_layout());
         let node = Leaf::client(&format!("system:node:{}", self.name()), Some("system:nodes"));
         let serving = Leaf { names: self.kubelet_names(), usage: pki::Usage::Server, ..node.clone() };
         let mut kubeconfigs = vec![Kubeconfig { file: "kubelet.conf".into(), leaf: node }];
@@ -275,7 +276,7 @@ impl Host {
         let mut certificates = vec![Certificate { path: "kubelet".into(), ca: Ca::Cluster, leaf: serving }];
         certificates.extend(self.control_plane_certificates());
         let others = servers.values().copied().filter(|_| self.cluster.control_plane_endpoint.is_empty()).collect();
-        Wanted {
+        RequiredCredentials {
             dirs: dirs(),
             cluster: layout.name,
             server,
@@ -290,19 +291,19 @@ impl Host {
     /// reached by its address.
     fn kubelet_names(&self) -> Vec<String> {
         let is_taken =
-            self.cluster.api_server.cert_sans.iter().any(|given| host_setup::certs::covers(given, self.name()));
+            self.cluster.api_server.cert_sans.iter().any(|given| host_setup::certs::san_matches(given, self.name()));
         let name = (self.is_control_plane || !is_taken).then(|| self.name().to_owned());
         name.into_iter().chain([self.address().ip().to_string()]).collect()
     }
 
-    pub fn layout(&self) -> layout::Cluster {
+    pub fn pki_layout(&self) -> layout::Cluster {
         let endpoint = self.endpoint(&Servers::new());
         let named = endpoint.rsplit_once(':').map(|(host, _)| host.trim_matches(['[', ']']));
         let balancer = named.filter(|_| !self.cluster.control_plane_endpoint.is_empty());
         let public = balancer.map(str::to_owned).into_iter().chain(self.virtual_ip().map(|ip| ip.to_string()));
         layout::Cluster {
             name: self.cluster.cluster_name.clone(),
-            server: self.server(&Servers::new()),
+            server: self.api_server_url(&Servers::new()),
             advertise_address: self.address().ip(),
             service_address: self.service_address(1),
             domain: self.cluster.networking.dns_domain.clone(),
@@ -350,7 +351,7 @@ impl Host {
     }
 
     fn control_plane_certificates(&self) -> Vec<Certificate> {
-        let (mut all, store) = (layout::certificates(&self.layout()), &self.cluster.etcd.local);
+        let (mut all, store) = (layout::certificates(&self.pki_layout()), &self.cluster.etcd.local);
         all.retain(|one| self.is_control_plane && self.authorities().contains(&one.ca));
         for one in &mut all {
             match &*one.path {
@@ -376,18 +377,18 @@ impl External {
         TlsFiles::new(&self.ca_file, &self.cert_file, &self.key_file)
     }
 
-    fn uses(&self, scheme: &str) -> bool {
+    fn uses_scheme(&self, scheme: &str) -> bool {
         self.endpoints.iter().all(|url| url.parse::<http::Uri>().is_ok_and(|url| url.scheme_str() == Some(scheme)))
     }
 
     fn validate(&self) -> anyhow::Result<()> {
         ensure!(
-            !self.endpoints.is_empty() && (self.uses("https") || self.uses("http")),
+            !self.endpoints.is_empty() && (self.uses_scheme("https") || self.uses_scheme("http")),
             "endpoints must be URLs, all https or all http"
         );
-        ensure!(self.uses("https") || self.ca_file.is_empty(), "caFile is not allowed for http endpoints");
+        ensure!(self.uses_scheme("https") || self.ca_file.is_empty(), "caFile is not allowed for http endpoints");
         ensure!(
-            self.uses("http") || self.cert_file.is_empty() || !self.ca_file.is_empty(),
+            self.uses_scheme("http") || self.cert_file.is_empty() || !self.ca_file.is_empty(),
             "certFile and keyFile require caFile"
         );
         ensure!(self.cert_file.is_empty() == self.key_file.is_empty(), "certFile and keyFile must be set together");
@@ -436,7 +437,7 @@ pub(crate) mod tests {
             let (mut host, head) =
                 (host(true), "---\napiVersion: kubeadm.k8s.io/v1beta4\nkind: ClusterConfiguration\n");
             let said = host
-                .overlay_text(&format!("{head}{body}"), Purpose::Init)
+                .load_config_text(&format!("{head}{body}"), ConfigCommand::Init)
                 .and_then(|_| host.validate())
                 .err()
                 .map(|e| format!("{e:#}"));
@@ -479,7 +480,7 @@ pub(crate) mod tests {
     #[test]
     fn the_printed_configuration_can_be_read_back() {
         let mut read = Host { is_control_plane: true, ..Host::default() };
-        read.overlay_text(&host(true).yaml(), Purpose::Init).expect("its own words");
+        read.load_config_text(&host(true).yaml(), ConfigCommand::Init).expect("its own words");
         assert_eq!(read, host(true));
     }
 
@@ -500,7 +501,10 @@ pub(crate) mod tests {
         ] {
             let mut host = host(true);
             host.cluster.control_plane_endpoint = given.into();
-            assert_eq!((host.endpoint(&Servers::new()), host.layout().extra_names), (server.into(), vec![name.into()]));
+            assert_eq!(
+                (host.endpoint(&Servers::new()), host.pki_layout().extra_names),
+                (server.into(), vec![name.into()])
+            );
         }
     }
 }

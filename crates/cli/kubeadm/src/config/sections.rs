@@ -348,7 +348,7 @@ section!(
 /// The settings that apply to a single run of a command. They contain secrets, and are not stored.
 #[derive(Default, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
-pub struct Run {
+pub struct RunOptions {
     pub bootstrap_tokens: Vec<BootstrapToken>,
     pub certificate_key: Option<String>,
     pub dry_run: bool,
@@ -378,7 +378,7 @@ pub struct PreflightOptions {
 
 /// Selects the document from which a command takes its [`RunOptions`] settings. A file may contain all three.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub enum Purpose {
+pub enum ConfigCommand {
     Init,
     Join,
     Reset,

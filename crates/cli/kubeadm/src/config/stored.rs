@@ -9,17 +9,17 @@ impl Host {
     #[must_use]
     pub fn migrated(mut self) -> Self {
         let cluster = &mut self.cluster;
-        migrate_settings::duration(&mut cluster.certificate_validity_period);
-        cluster.ca_certificate_validity_period.iter_mut().for_each(migrate_settings::duration);
+        migrate_settings::migrate_duration(&mut cluster.certificate_validity_period);
+        cluster.ca_certificate_validity_period.iter_mut().for_each(migrate_settings::migrate_duration);
         for (daemon, args) in [
             ("kube-apiserver", &mut cluster.api_server.extra_args),
             ("kube-scheduler", &mut cluster.scheduler.extra_args),
             ("kubelet", &mut self.local.node_registration.kubelet_extra_args),
         ] {
-            args.iter_mut().for_each(|arg| migrate_settings::flag(daemon, &arg.name, &mut arg.value));
+            args.iter_mut().for_each(|arg| migrate_settings::migrate_flag(daemon, &arg.name, &mut arg.value));
         }
-        self.kubelet.as_object_mut().into_iter().for_each(migrate_settings::kubelet);
-        self.proxy.as_object_mut().into_iter().for_each(migrate_settings::proxy);
+        self.kubelet.as_object_mut().into_iter().for_each(migrate_settings::migrate_kubelet_config);
+        self.proxy.as_object_mut().into_iter().for_each(migrate_settings::migrate_proxy_config);
         self
     }
 }
@@ -55,7 +55,10 @@ mod tests {
             [Host::of_release(dir.path())?.expect("written above"), crate::cluster_state::with_config(&old, &map)?]
         {
             host.validate().and_then(|()| crate::component_configs::check(&host))?;
-            assert_eq!((host.validity().as_hours(), &host.proxy["iptables"]["syncPeriod"]), (48, &json!("1m")));
+            assert_eq!(
+                (host.certificate_validity().as_hours(), &host.proxy["iptables"]["syncPeriod"]),
+                (48, &json!("1m"))
+            );
         }
         Ok(())
     }

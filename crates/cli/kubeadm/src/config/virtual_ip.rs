@@ -3,12 +3,12 @@
 use std::net::{IpAddr, SocketAddr};
 
 use anyhow::{Context as _, ensure};
-use controllers::balancer::Range;
+use controllers::balancer::AddressRange;
 
 use super::{Host, Servers};
 
 /// The value that removes the virtual IP of an existing cluster.
-pub const NONE: &str = "none";
+pub const NO_VIRTUAL_IP: &str = "none";
 
 impl Host {
     pub fn virtual_ip(&self) -> Option<IpAddr> {
@@ -28,14 +28,14 @@ impl Host {
     }
 
     pub(super) fn validate_virtual_ip(&self) -> anyhow::Result<()> {
-        let Some(text) = self.cluster.virtual_ip.as_ref().filter(|text| *text != NONE) else { return Ok(()) };
+        let Some(text) = self.cluster.virtual_ip.as_ref().filter(|text| *text != NO_VIRTUAL_IP) else { return Ok(()) };
         let ip = self.virtual_ip().filter(|ip| !ip.is_loopback() && !ip.is_unspecified() && !ip.is_multicast());
-        let ip = ip.with_context(|| format!("virtualIP {text:?} must be a unicast IP address, or {NONE}"))?;
+        let ip = ip.with_context(|| format!("virtualIP {text:?} must be a unicast IP address, or {NO_VIRTUAL_IP}"))?;
         ensure!(ip.is_ipv6() == self.is_ipv6(), "virtualIP {ip} must have the first IP family of serviceSubnet");
         ensure!(ip != self.address().ip(), "virtualIP {ip} is this node's address: choose an unused address");
         let networking = &self.cluster.networking;
         let mut pool = self.cluster.address_pool().flat_map(|arg| arg.value.split(','));
-        let is_pooled = pool.any(|range| range.parse::<Range>().is_ok_and(|range| range.contains(&ip)));
+        let is_pooled = pool.any(|range| range.parse::<AddressRange>().is_ok_and(|range| range.contains(&ip)));
         ensure!(
             !is_pooled && !networking.pod_subnet.contains(&ip) && !networking.service_subnet.contains(&ip),
             "virtualIP {ip} must be outside podSubnet, serviceSubnet and load-balancer-addresses"
@@ -47,7 +47,7 @@ impl Host {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::config::Purpose;
+    use crate::config::ConfigCommand;
     use crate::config::tests::host;
 
     #[test]
@@ -57,9 +57,9 @@ mod tests {
             [("virtualIP: 192.0.2.9\ningress: true", true), ("", true), ("virtualIP: none\ningress: false", false)]
         {
             let text = format!("apiVersion: kubeadm.k8s.io/v1beta4\nkind: ClusterConfiguration\n{fields}");
-            changed.overlay_text(&text, Purpose::Init).expect("valid");
+            changed.load_config_text(&text, ConfigCommand::Init).expect("valid");
             assert_eq!(changed.public_endpoint() == "192.0.2.9:6443", is_on);
-            assert_eq!(changed.layout().extra_names == ["192.0.2.9"], is_on);
+            assert_eq!(changed.pki_layout().extra_names == ["192.0.2.9"], is_on);
             assert_eq!(changed.cluster.ingress == Some(true), is_on);
             assert_eq!(changed.wanted(&Servers::new()).server, "https://192.0.2.1:6443");
         }

@@ -3,7 +3,7 @@
 //! Any difference, even in the order of flags, changes existing clusters at their next upgrade. If that is intended,
 //! run the test with `UPDATE_GOLDEN=1`.
 
-use crate::config::{Host, Purpose, tests::host};
+use crate::config::{ConfigCommand, Host, tests::host};
 
 const GOLDEN: &str = "testdata/daemons.txt";
 const DUAL_STACK: &str = "networking: {podSubnet: '10.1.0.0/16,fd01::/56', serviceSubnet: '10.2.0.0/16,fd02::/112'}";
@@ -34,7 +34,7 @@ authentication: {webhook: {cacheTTL: 1m}}";
 fn configured(is_control_plane: bool, fields: &str) -> Host {
     let mut host = host(is_control_plane);
     let text = format!("apiVersion: kubeadm.k8s.io/v1beta4\nkind: ClusterConfiguration\n{fields}");
-    host.overlay_text(&text, Purpose::Init).expect("a valid configuration");
+    host.load_config_text(&text, ConfigCommand::Init).expect("a valid configuration");
     // The default depends on the machine.
     host.local.node_registration.cri_socket = "unix:///run/cri.sock".into();
     host
@@ -70,9 +70,9 @@ fn hosts() -> Vec<(&'static str, Host)> {
 #[test]
 fn existing_clusters_keep_their_files() -> anyhow::Result<()> {
     let (mut actual, hosts) = (String::new(), hosts());
-    let first = super::files(&hosts[0].1)?;
+    let first = super::release_files(&hosts[0].1)?;
     for (index, (title, host)) in hosts.into_iter().enumerate() {
-        let mut files = super::files(&host)?;
+        let mut files = super::release_files(&host)?;
         files.remove("host.json");
         actual += &format!("=== {title}: {}\n", Vec::from_iter(files.keys().cloned()).join(" "));
         // Later hosts list only the files that differ from the first host's.

@@ -5,14 +5,14 @@ use std::time::{Duration, Instant};
 use host_setup::rest::Api;
 use host_setup::system::RUNTIME;
 
-use super::finding::{Finding, names};
+use super::finding::{Finding, abbreviate_names};
 use super::proxies;
 use super::runner::Check;
 
 /// At most this many faults are printed. `coxswain why -A` shows all of them.
 const MAX_FAULTS: usize = 8;
 /// The part of the time limit that is left for printing.
-const MARGIN: Duration = Duration::from_secs(1);
+const PRINTING_TIME: Duration = Duration::from_secs(1);
 
 /// Returns the checks `Cordons`, `Proxies` and `Cluster`, which end within `limit` from now. They are skipped with the
 /// error of `connect`. `has_proxies` tells whether every node should have kube-proxy on its usual health port.
@@ -21,7 +21,7 @@ pub fn checks(
     has_proxies: bool,
     connect: impl Fn() -> anyhow::Result<Api> + Clone + Send + 'static,
 ) -> Vec<Check> {
-    let deadline = Instant::now() + limit.saturating_sub(MARGIN);
+    let deadline = Instant::now() + limit.saturating_sub(PRINTING_TIME);
     let check = |name, fix, run: fn(Api, Instant) -> Vec<Finding>| {
         let (connect, skip) = (connect.clone(), |error: anyhow::Error| vec![Finding::skip(format!("{error:#}"))]);
         Check::new(name, fix, move || connect().map_or_else(skip, |api| run(api, deadline)))
@@ -31,18 +31,18 @@ pub fn checks(
         check(
             "Proxies",
             "run `kubeadm doctor` on that node",
-            if has_proxies { |api, _| proxies::check(&api) } else { no_proxies },
+            if has_proxies { |api, _| proxies::check(&api) } else { skip_proxy_check },
         ),
-        check("Cluster", "`coxswain why -A` shows the evidence and the steps", faults),
+        check("Cluster", "`coxswain why -A` shows the evidence and the steps", find_faults),
     ]
 }
 
-fn no_proxies(_: Api, _: Instant) -> Vec<Finding> {
+fn skip_proxy_check(_: Api, _: Instant) -> Vec<Finding> {
     vec![Finding::skip("kube-proxy is disabled, or has another health address")]
 }
 
 /// Reports the findings of `coxswain why` that lie in the cluster, and not in a workload.
-fn faults(api: Api, deadline: Instant) -> Vec<Finding> {
+fn find_faults(api: Api, deadline: Instant) -> Vec<Finding> {
     let client = api.into_client();
     let scan = async { tokio::time::timeout_at(deadline.into(), Box::pin(inspect::cluster_faults(&client))).await };
     let faults = match RUNTIME.block_on(scan) {
@@ -67,7 +67,7 @@ fn cordons(api: &Api) -> Finding {
         Ok(nodes) if nodes.is_empty() => Finding::ok("no node is cordoned"),
         Ok(nodes) => {
             let all = Vec::from_iter(nodes.iter().filter_map(|node| node["metadata"]["name"].as_str()));
-            Finding::warn(format!("no new pods are scheduled on cordoned nodes: {}", names(&all)))
+            Finding::warn(format!("no new pods are scheduled on cordoned nodes: {}", abbreviate_names(&all)))
         }
         Err(error) => Finding::skip(format!("cannot list nodes: {error:#}")),
     }

@@ -3,7 +3,7 @@
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
-use host_setup::cni::{REQUIRED, STANDARD_DIRS, find};
+use host_setup::cni::{REQUIRED_PLUGINS, STANDARD_DIRS, find_plugin_dir};
 use host_setup::rest::each;
 use serde_json::Value;
 
@@ -13,12 +13,12 @@ const VERSION: &str = "0.4.0";
 /// Describes the problem if the runtime, which searches `searched`, will not find the plugins or they are too old.
 ///
 /// `searched` is empty if the runtime does not report its directories. Then any known directory is accepted.
-pub fn problem(searched: &[String]) -> Option<String> {
+pub fn find_plugin_problem(searched: &[String]) -> Option<String> {
     let has_bridge = |dir: &str| Path::new(dir).join("bridge").is_file();
     if searched.iter().any(|dir| has_bridge(dir)) {
-        return REQUIRED.into_iter().find_map(|plugin| plugin_problem(plugin, searched));
+        return REQUIRED_PLUGINS.into_iter().find_map(|plugin| plugin_problem(plugin, searched));
     }
-    let found = STANDARD_DIRS.into_iter().find(|dir| has_bridge(dir)).map(PathBuf::from).or_else(find);
+    let found = STANDARD_DIRS.into_iter().find(|dir| has_bridge(dir)).map(PathBuf::from).or_else(find_plugin_dir);
     let Some(found) = found else { return Some("the CNI bridge plugin is missing".to_owned()) };
     let (searched, found) = (searched.first()?, found.display());
     Some(format!(
@@ -39,7 +39,7 @@ fn plugin_problem(plugin: &str, searched: &[String]) -> Option<String> {
 }
 
 /// Returns the CNI configuration in `dir` that kube-podnet has overridden with a symlink to its own.
-pub fn overridden(dir: &Path) -> Option<PathBuf> {
+pub fn overridden_config(dir: &Path) -> Option<PathBuf> {
     let link = Some(dir.join("+coxswain.conflist")).filter(|link| link.exists())?;
     configurations(dir).filter(|path| *path != link).min().filter(|first| !first.ends_with("10-coxswain.conflist"))
 }
@@ -69,9 +69,9 @@ mod tests {
         for name in ["00-notes.txt", "10-calico.conflist", "10-coxswain.conflist"] {
             std::fs::write(dir.join(name), "{}").expect("written");
         }
-        assert_eq!(overridden(dir), None);
+        assert_eq!(overridden_config(dir), None);
         std::os::unix::fs::symlink("10-coxswain.conflist", dir.join("+coxswain.conflist")).expect("linked");
-        assert_eq!(overridden(dir), Some(dir.join("10-calico.conflist")));
+        assert_eq!(overridden_config(dir), Some(dir.join("10-calico.conflist")));
     }
 
     #[test]
@@ -84,6 +84,6 @@ mod tests {
 
     #[test]
     fn plugins_that_the_runtime_does_not_search_do_not_count() {
-        assert!(problem(&["/nonexistent".to_owned()]).is_some());
+        assert!(find_plugin_problem(&["/nonexistent".to_owned()]).is_some());
     }
 }

@@ -13,10 +13,11 @@ use crate::config::{self, Host};
 use crate::key_check::{damaged_keys, key_mismatch};
 use crate::paths;
 
-pub fn certificates(_: &Host) -> anyhow::Result<String> {
+pub fn check_certificates(_: &Host) -> anyhow::Result<String> {
     let (all, now) = (certs::expirations(&config::dirs())?, Timestamp::now());
-    let is_late =
-        |facts: &pki::Facts| now > facts.not_before + facts.not_after.duration_since(facts.not_before) * 2 / 3;
+    let is_late = |facts: &pki::CertificateInfo| {
+        now > facts.not_before + facts.not_after.duration_since(facts.not_before) * 2 / 3
+    };
     let late = all.iter().filter(|one| is_late(&one.facts) || now < one.facts.not_before);
     let first = all.iter().min_by_key(|one| one.facts.not_after).context("no certificates found")?;
     let describe = |one: &certs::Expiration| {
@@ -33,14 +34,14 @@ pub fn certificates(_: &Host) -> anyhow::Result<String> {
     )
 }
 
-pub fn keys(host: &Host) -> anyhow::Result<String> {
+pub fn check_keys(host: &Host) -> anyhow::Result<String> {
     let leaves =
         host.wanted(&config::Servers::new()).certificates.into_iter().filter_map(|one| key_mismatch(&one.path));
     let of_cluster = if host.is_control_plane { damaged_keys(host) } else { Vec::new() };
     fail_on_any(of_cluster.into_iter().chain(leaves), "all certificates match their private keys")
 }
 
-pub fn modes(_: &Host) -> anyhow::Result<String> {
+pub fn check_file_modes(_: &Host) -> anyhow::Result<String> {
     let dirs = ["", "pki", "pki/etcd", "manifests"].map(paths::etc).into_iter().chain([paths::CURRENT.into()]);
     let within = dirs.clone().flat_map(std::fs::read_dir).flatten().flatten().map(|entry| entry.path());
     let fault = |path: PathBuf| {

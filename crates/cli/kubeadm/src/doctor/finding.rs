@@ -1,7 +1,7 @@
 //! The results of checks, and their output format. No IO.
 
 /// A check that returns a text with this prefix did not run.
-const SKIPPED: &str = "skipped: ";
+const SKIPPED_PREFIX: &str = "skipped: ";
 /// The most names that [`abbreviate_names`] lists.
 const MAX_NAMES: usize = 5;
 
@@ -56,13 +56,13 @@ impl Finding {
     /// Converts the result of a check. A text that starts with `skipped: ` means that it did not run.
     pub fn of(result: anyhow::Result<String>) -> Self {
         match result {
-            Ok(text) => text.strip_prefix(SKIPPED).map_or_else(|| Self::ok(&text), Self::skip),
+            Ok(text) => text.strip_prefix(SKIPPED_PREFIX).map_or_else(|| Self::ok(&text), Self::skip),
             Err(error) => error.downcast().unwrap_or_else(|error| Self::fail(format!("{error:#}"))),
         }
     }
 
     /// Returns the first of `names` that the text mentions.
-    pub fn mentioned<'a>(&self, names: &[&'a str]) -> Option<&'a str> {
+    pub fn first_mentioned_name<'a>(&self, names: &[&'a str]) -> Option<&'a str> {
         let mut words = self.text.split([' ', ':', ';']);
         words.find_map(|word| names.iter().copied().find(|name| *name == word))
     }
@@ -86,7 +86,7 @@ impl Finding {
 }
 
 /// Joins the first few names, and counts the others.
-pub(super) fn names(all: &[&str]) -> String {
+pub(super) fn abbreviate_names(all: &[&str]) -> String {
     match all.split_at_checked(MAX_NAMES) {
         Some((first, rest)) if !rest.is_empty() => format!("{} and {} more", first.join(", "), rest.len()),
         _ => all.join(", "),
@@ -121,7 +121,7 @@ mod tests {
 
     #[test]
     fn long_lists_are_cut() {
-        assert_eq!(names(&["a"; 5]), "a, a, a, a, a");
-        assert_eq!(names(&["a"; 7]), "a, a, a, a, a and 2 more");
+        assert_eq!(abbreviate_names(&["a"; 5]), "a, a, a, a, a");
+        assert_eq!(abbreviate_names(&["a"; 7]), "a, a, a, a, a and 2 more");
     }
 }

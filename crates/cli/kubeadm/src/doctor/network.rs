@@ -11,7 +11,7 @@ use super::{cni, fail_on_any, sysctl};
 use crate::config::Host;
 use crate::runtime;
 
-pub fn sysctls(host: &Host) -> anyhow::Result<String> {
+pub fn check_sysctls(host: &Host) -> anyhow::Result<String> {
     // Other CNI plugins may use no bridge.
     let has_bridge = !host.cluster.podnet.is_off();
     let is_off = |key: &&str| (has_bridge || !key.contains("bridge")) && sysctl(key).is_none_or(|value| value != "1");
@@ -25,29 +25,29 @@ pub fn sysctls(host: &Host) -> anyhow::Result<String> {
 }
 
 /// Returns the iptables program and the nft family for the host's IP family.
-fn filters(host: &Host) -> (&'static str, &'static str) {
+fn firewall_tools(host: &Host) -> (&'static str, &'static str) {
     if host.is_ipv6() { ("ip6tables", "ip6") } else { ("iptables", "ip") }
 }
 
 /// ufw and firewalld without our rules get only a warning, because the administrator may have written others.
-pub fn firewall(host: &Host) -> anyhow::Result<String> {
-    let (tool, family) = filters(host);
+pub fn check_firewall(host: &Host) -> anyhow::Result<String> {
+    let (tool, family) = firewall_tools(host);
     let closed = crate::firewall::dropping_chains(tool, family);
     let faults = closed.iter().map(|chain| format!("chain {chain} drops all forwarded pod traffic"));
     let summary = fail_on_any(faults, "no chain drops all forwarded traffic")?;
-    let Some(name) = crate::firewall::blocking().pop() else { return Ok(summary) };
+    let Some(name) = crate::firewall::blocking_firewalls().pop() else { return Ok(summary) };
     let warning = Finding::warn(format!("{name} is active, and its default rules block pods and other nodes"));
     Err(warning.with_fix("unless you have written rules for the cluster, run `kubeadm open-firewall`").into())
 }
 
-pub fn cni(host: &Host) -> anyhow::Result<String> {
+pub fn check_cni(host: &Host) -> anyhow::Result<String> {
     if host.cluster.podnet.is_off() {
         return Ok("skipped: kube-podnet is disabled".to_owned());
     }
     let args = system::arguments("kube-podnet").unwrap_or_default();
     let words = Vec::from_iter(args.iter().flat_map(|arg| arg.splitn(2, '=')));
     let dir = words.windows(2).rfind(|pair| pair[0] == "--cni-conf-dir").map_or("/etc/cni/net.d", |pair| pair[1]);
-    let conflicts = cni::overridden(Path::new(dir)).into_iter();
+    let conflicts = cni::overridden_config(Path::new(dir)).into_iter();
     fail_on_any(
         conflicts
             .map(|path| format!("{} conflicts with kube-podnet: its pods would bypass NetworkPolicy", path.display())),
@@ -56,7 +56,7 @@ pub fn cni(host: &Host) -> anyhow::Result<String> {
 }
 
 /// Checks that the runtime finds the programs of another CNI plugin. A node is Ready without them.
-pub fn cni_plugins(host: &Host) -> anyhow::Result<String> {
+pub fn check_cni_plugins(host: &Host) -> anyhow::Result<String> {
     if !host.cluster.podnet.is_off() {
         return Ok("skipped: kube-podnet is enabled".to_owned());
     }
@@ -75,7 +75,7 @@ pub fn cni_plugins(host: &Host) -> anyhow::Result<String> {
     )
 }
 
-pub fn dns_pod(host: &Host) -> anyhow::Result<String> {
+pub fn check_dns_pod(host: &Host) -> anyhow::Result<String> {
     if !host.is_control_plane || !host.cluster.dns.has_pods() {
         return Ok("skipped: no DNS pod on this node".to_owned());
     }
@@ -93,8 +93,8 @@ fn has_cni() -> bool {
     is_moved || Path::new("/etc/cni/net.d/10-coxswain.conflist").exists()
 }
 
-pub fn rules(host: &Host) -> anyhow::Result<String> {
-    let (tool, family) = filters(host);
+pub fn check_rules(host: &Host) -> anyhow::Result<String> {
+    let (tool, family) = firewall_tools(host);
     let is_in = |table: &str, chain: &str, words: &str| {
         system::run(tool, &["-w", "5", "-t", table, "-S", chain]).is_ok_and(|rules| rules.contains(words))
     };

@@ -12,20 +12,20 @@ use jiff::Timestamp;
 use serde_json::Value;
 
 use super::finding::Finding;
-use super::{REQUEST_TIMEOUT, fail_on_any, is_served, one_line};
+use super::{REQUEST_TIMEOUT, fail_on_any, is_port_in_use, summarize_failed_checks};
 use crate::cluster_state::{self, ClusterState};
 use crate::config::Host;
 use crate::store_recovery::health::{self, OTHER_CLUSTER};
 
-pub const NO_STORE: &str = "skipped: no store member on this node";
-const NOT_RESYNCED: &str =
+pub const NO_STORE_MESSAGE: &str = "skipped: no store member on this node";
+const NOT_RESYNCED_MESSAGE: &str =
     "the cluster was restored and this node has not resynced: run `systemctl restart kube-certs` here";
 const UNLISTED: &str = "this host is not a registered API server: run `kubeadm reset` if it was removed, or rerun \
     `kubeadm join` if the join was interrupted";
 /// The fix when no API server is ready. It omits `kubeadm remove-node`, which needs the API.
 const NONE_READY: &str = "on a control-plane node, fix the Store and Daemons checks first; if they pass, repair the \
     network, or run `kubeadm recover worker ADDRESS` on a worker whose API servers have moved";
-const NO_DNS: &str = "does not answer DNS queries over UDP";
+const NO_DNS_ERROR: &str = "does not answer DNS queries over UDP";
 /// Certificates are backdated by five minutes, and tokens allow a skew of ten seconds.
 const MAX_SKEW_SECONDS: i64 = 5;
 /// Each connection attempt may take a second to fail.
@@ -38,7 +38,7 @@ fn connection(host: &Host) -> &'static Result<Api, String> {
         let api = host.api()?.with_timeout(REQUEST_TIMEOUT);
         api.find(cluster_state::PATH).map(|_| api)
     };
-    CONNECTION.get_or_init(|| connect().map_err(|error| one_line(&error.root_cause().to_string())))
+    CONNECTION.get_or_init(|| connect().map_err(|error| summarize_failed_checks(&error.root_cause().to_string())))
 }
 
 /// Connects with the host's credentials. The error marks a check as skipped, so that an outage is reported once.
@@ -47,13 +47,13 @@ pub fn api(host: &Host) -> anyhow::Result<Api> {
     Ok(api.with_timeout(REQUEST_TIMEOUT))
 }
 
-pub fn api_answers(host: &Host) -> anyhow::Result<String> {
+pub fn check_api(host: &Host) -> anyhow::Result<String> {
     let Err(error) = connection(host) else { return Ok("serves reads to this node".to_owned()) };
     bail!("this node cannot read from the API: {error}")
 }
 
 /// Fails unless every member of the store has a quorum.
-pub fn store(host: &Host) -> anyhow::Result<String> {
+pub fn check_store(host: &Host) -> anyhow::Result<String> {
     if !host.is_control_plane {
         return Ok("skipped: not a control-plane node".to_owned());
     }
@@ -62,7 +62,7 @@ pub fn store(host: &Host) -> anyhow::Result<String> {
         let result = health::check(host.address().ip(), known.collect());
         return result.map_err(|unhealthy| Finding::fail(unhealthy.problem).with_fix(unhealthy.fix).into());
     };
-    let read = |url| health::read(&mut store_client::connect(url, external.tls())?);
+    let read = |url| health::read_cluster_id(&mut store_client::connect(url, external.tls())?);
     let faults = in_parallel(&external.endpoints, |url| read(url).err().map(|error| format!("{url}: {error:#}")));
     let no_quorum = faults.iter().all(Option::is_some).then(|| "no etcd endpoint confirms a quorum".to_owned());
     fail_on_any(no_quorum.into_iter().chain(faults.into_iter().flatten()), "all external etcd endpoints are healthy")
@@ -74,7 +74,7 @@ pub fn store_quota(host: &Host) -> anyhow::Result<String> {
         return if host.has_store() {
             crate::store_recovery::quota::check(host.address().ip())
         } else {
-            Ok(NO_STORE.to_owned())
+            Ok(NO_STORE_MESSAGE.to_owned())
         };
     };
     let read = |url: &String| health::alarms(&mut store_client::connect(url, external.tls())?);
@@ -86,25 +86,25 @@ pub fn store_quota(host: &Host) -> anyhow::Result<String> {
     Err(Finding::fail(format!("etcd has raised the {alarm} alarm, and refuses writes")).with_fix(fix).into())
 }
 
-pub fn servers(host: &Host) -> anyhow::Result<String> {
+pub fn check_api_servers(host: &Host) -> anyhow::Result<String> {
     let known = ClusterState::cached()?;
     let is_listed = known.servers.get(host.name()) == Some(&host.address());
     ensure!(is_listed || !host.is_control_plane, UNLISTED);
     let check = |at: SocketAddr| {
         let api = host.api_at(at)?.with_timeout(REQUEST_TIMEOUT);
         if let Err(error) = api.get("/readyz") {
-            ensure!(is_served(&at), "unreachable at {at}");
+            ensure!(is_port_in_use(&at), "unreachable at {at}");
             let lacks_store = format!("{error:#}").contains("[-]etcd");
             ensure!(!lacks_store, "its store does not answer, which means that it is down or has no quorum");
             return Err(error);
         }
         let theirs = ClusterState::fetch(&api)?;
-        ensure!(host.is_control_plane || !theirs.is_restored_since(&known), NOT_RESYNCED);
+        ensure!(host.is_control_plane || !theirs.is_restored_since(&known), NOT_RESYNCED_MESSAGE);
         ensure!(theirs.epoch == known.epoch, OTHER_CLUSTER);
         Ok(())
     };
     let faults = in_parallel(&known.servers, |(name, at)| {
-        check(*at).err().map(|error| format!("{name}: {}", one_line(&error.root_cause().to_string())))
+        check(*at).err().map(|error| format!("{name}: {}", summarize_failed_checks(&error.root_cause().to_string())))
     });
     let result = fail_on_any(faults.into_iter().flatten(), format!("{} ready", known.servers.len()));
     result.map_err(|error| match connection(host) {
@@ -114,7 +114,7 @@ pub fn servers(host: &Host) -> anyhow::Result<String> {
 }
 
 /// Tests the ports of other hosts that this one needs, besides those of the API and of the store's clients.
-pub fn reach(host: &Host) -> anyhow::Result<String> {
+pub fn check_peer_ports(host: &Host) -> anyhow::Result<String> {
     let mut all = Vec::new();
     for (name, server) in ClusterState::cached()?.servers.into_iter().filter(|(name, _)| name != host.name()) {
         let has_metrics = host.is_control_plane && !host.cluster.metrics.is_off();
@@ -130,8 +130,8 @@ pub fn reach(host: &Host) -> anyhow::Result<String> {
     let test = |(_, at): &(String, SocketAddr)| {
         let domain = &host.cluster.networking.dns_domain;
         let resolves = |_| super::dns::resolve_api(host.address().ip(), *at, domain).is_ok();
-        if is_served(at) {
-            (at.port() == 53 && !(0..2).any(resolves)).then_some(NO_DNS)
+        if is_port_in_use(at) {
+            (at.port() == 53 && !(0..2).any(resolves)).then_some(NO_DNS_ERROR)
         } else {
             Some("is unreachable")
         }
@@ -157,10 +157,10 @@ fn kubelet_of(node: &Value) -> Option<(String, SocketAddr)> {
     Some((node["metadata"]["name"].as_str()?.to_owned(), SocketAddr::new(address, port)))
 }
 
-pub fn clock(host: &Host) -> anyhow::Result<String> {
+pub fn check_clock_skew(host: &Host) -> anyhow::Result<String> {
     let skew = |(name, at): (String, _)| {
         let api = host.api_at(at).ok()?.with_timeout(REQUEST_TIMEOUT);
-        let (before, theirs, after) = (Timestamp::now(), api.time().ok()?, Timestamp::now());
+        let (before, theirs, after) = (Timestamp::now(), api.server_time().ok()?, Timestamp::now());
         Some((name, (theirs.as_second() - after.as_second()).max(before.as_second() - theirs.as_second()).max(0)))
     };
     let skews = in_parallel(ClusterState::cached()?.servers, skew).into_iter().flatten();

@@ -27,15 +27,15 @@ use super::runner::Check;
 use crate::runtime;
 
 /// The time that is reserved, after the pods have started, for the traffic checks and for deleting the pods.
-const TRAFFIC: Duration = Duration::from_millis(3500);
-const CLEANUP: Duration = Duration::from_millis(2500);
+const TRAFFIC_TIMEOUT: Duration = Duration::from_millis(3500);
+const CLEANUP_TIMEOUT: Duration = Duration::from_millis(2500);
 /// The time limit of a request that only explains a failure.
-const LOOKUP: Duration = Duration::from_millis(500);
-const POLL: Duration = Duration::from_millis(250);
+const LOOKUP_TIMEOUT: Duration = Duration::from_millis(500);
+const POLL_INTERVAL: Duration = Duration::from_millis(250);
 /// The longest timeout of a webhook.
 const MAX_CREATE_SECONDS: u64 = 30;
 /// With less time than this, a pod that has not started proves nothing.
-const MIN_START: Duration = Duration::from_secs(5);
+const MIN_START_TIME: Duration = Duration::from_secs(5);
 
 /// Where the probe pods run, and what they should reach.
 #[derive(Clone, Debug)]
@@ -61,7 +61,7 @@ pub fn checks(
 ) -> Vec<Check> {
     let end = Instant::now() + limit;
     let shared = Arc::new(LazyLock::new(move || {
-        let run = |api| Run { api, settings, id: format!("{:08x}", rand::random::<u32>()), end }.report();
+        let run = |api| ProbeRun { api, settings, id: format!("{:08x}", rand::random::<u32>()), end }.run_checks();
         connect().and_then(run).unwrap_or_else(|error| Report::skipped(&format!("{error:#}")))
     }));
     let check = |name, part: fn(Report) -> Vec<Finding>, fix| {
@@ -112,7 +112,7 @@ impl Probe {
     }
 }
 
-struct Run {
+struct ProbeRun {
     api: Api,
     settings: Settings,
     /// The value of [`LABEL`] on this run's pods.
@@ -120,43 +120,43 @@ struct Run {
     end: Instant,
 }
 
-impl Run {
+impl ProbeRun {
     fn path(&self, resource: &str) -> String {
         format!("/api/v1/namespaces/{}/{resource}", self.settings.namespace)
     }
 
-    fn own_pods(&self) -> String {
+    fn own_pods_url(&self) -> String {
         self.path(&format!("pods?labelSelector={LABEL}%3D{}", self.id))
     }
 
     /// Returns a client whose requests end at `deadline`.
-    fn api_until(&self, deadline: Instant) -> Api {
+    fn api_with_deadline(&self, deadline: Instant) -> Api {
         self.api.with_timeout(deadline.saturating_duration_since(Instant::now()))
     }
 
-    fn report(self) -> anyhow::Result<Report> {
-        let started_by = self.end - CLEANUP - TRAFFIC;
+    fn run_checks(self) -> anyhow::Result<Report> {
+        let started_by = self.end - CLEANUP_TIMEOUT - TRAFFIC_TIMEOUT;
         let image = runtime::sandbox_image(&self.settings.cri_socket)?;
-        let nodes = self.api_until(started_by).list("/api/v1/nodes").context("cannot list nodes")?;
-        let chosen = pod::choose(&nodes, &self.settings.node);
+        let nodes = self.api_with_deadline(started_by).list("/api/v1/nodes").context("cannot list nodes")?;
+        let chosen = pod::choose_nodes(&nodes, &self.settings.node);
         ensure!(!chosen.is_empty(), "no node is Ready");
-        ensure!(Instant::now() + MIN_START < started_by, "too little time was left: raise --timeout");
+        ensure!(Instant::now() + MIN_START_TIME < started_by, "too little time was left: raise --timeout");
 
-        let _signals = interrupt::defer()?;
+        let _signals = interrupt::defer_exit()?;
         let create_seconds = (started_by.duration_since(Instant::now()).as_secs() / 3).clamp(4, MAX_CREATE_SECONDS);
         let (mut probes, mut rejections) = (Vec::new(), Vec::new());
-        for result in in_parallel(chosen, |node| self.create(node, &image, create_seconds)) {
+        for result in in_parallel(chosen, |node| self.create_pod(node, &image, create_seconds)) {
             match result {
                 Ok(probe) => probes.push(probe),
                 Err(rejection) if !rejections.contains(&rejection) => rejections.push(rejection),
                 Err(_) => {}
             }
         }
-        let waited = self.wait(&mut probes, started_by - LOOKUP);
+        let waited = self.wait(&mut probes, started_by - LOOKUP_TIMEOUT);
         let states = Vec::from_iter(probes.iter().map(|probe| (probe.node.as_str(), &probe.state)));
         let mut report = match waited {
             _ if probes.is_empty() => Report::skipped("no probe pod was created"),
-            Ok(()) => self.send_traffic(&probes, report::start(&states, nodes.len())),
+            Ok(()) => self.send_traffic(&probes, report::startup_findings(&states, nodes.len())),
             Err(error) => Report::skipped(&format!("cannot read the probe pods: {error:#}")),
         };
         report.start.extend(self.clean_up(!probes.is_empty()));
@@ -169,16 +169,16 @@ impl Run {
     }
 
     /// The API server abandons the request before the client does, so that no pod appears after the cleanup.
-    fn create(&self, node: &Value, image: &str, seconds: u64) -> Result<Probe, Rejection> {
+    fn create_pod(&self, node: &Value, image: &str, seconds: u64) -> Result<Probe, Rejection> {
         let manifest = pod::manifest(&self.id, node, image, self.end.duration_since(Instant::now()).as_secs());
-        let api = self.api.with_timeout(Duration::from_secs(seconds) + LOOKUP);
+        let api = self.api.with_timeout(Duration::from_secs(seconds) + LOOKUP_TIMEOUT);
         let created = api.post(&self.path(&format!("pods?timeout={seconds}s")), &manifest);
         let object = created.map_err(|error| Rejection::of(&format!("{error:#}")))?;
         Ok(Probe { node: meta::name(node).to_owned(), state: pod::state(&object), object })
     }
 
     fn webhooks(&self) -> Vec<Value> {
-        let api = self.api_until((self.end - LOOKUP).min(Instant::now() + TRAFFIC));
+        let api = self.api_with_deadline((self.end - LOOKUP_TIMEOUT).min(Instant::now() + TRAFFIC_TIMEOUT));
         let list = |kind| api.list(&format!("/apis/admissionregistration.k8s.io/v1/{kind}webhookconfigurations"));
         in_parallel(["mutating", "validating"], list).into_iter().flatten().flatten().collect()
     }
@@ -187,9 +187,9 @@ impl Run {
     fn wait(&self, probes: &mut [Probe], deadline: Instant) -> anyhow::Result<()> {
         let is_starting = |probe: &Probe| matches!(probe.state, State::Starting(_));
         while probes.iter().any(is_starting) && Instant::now() < deadline {
-            ensure!(!interrupt::is_requested(), "interrupted");
-            std::thread::sleep(POLL);
-            let listed = self.api_until(deadline + TRAFFIC).list(&self.own_pods())?;
+            ensure!(!interrupt::is_exit_requested(), "interrupted");
+            std::thread::sleep(POLL_INTERVAL);
+            let listed = self.api_with_deadline(deadline + TRAFFIC_TIMEOUT).list(&self.own_pods_url())?;
             for probe in probes.iter_mut().filter(|probe| is_starting(probe)) {
                 match listed.iter().find(|pod| meta::name(pod) == meta::name(&probe.object)) {
                     Some(pod) => (probe.state, probe.object) = (pod::state(pod), pod.clone()),
@@ -198,9 +198,9 @@ impl Run {
             }
         }
         if probes.iter().any(is_starting) {
-            let events = self.look_up(&self.path("events?fieldSelector=type%3DWarning")).unwrap_or_default();
+            let events = self.try_list(&self.path("events?fieldSelector=type%3DWarning")).unwrap_or_default();
             for probe in probes.iter_mut().filter(|probe| is_starting(probe)) {
-                if let Some(warning) = pod::warning(&probe.object, &events) {
+                if let Some(warning) = pod::latest_warning_event(&probe.object, &events) {
                     probe.state = State::Failed(warning);
                 }
             }
@@ -208,8 +208,8 @@ impl Run {
         Ok(())
     }
 
-    fn look_up(&self, path: &str) -> Option<Vec<Value>> {
-        self.api.with_timeout(LOOKUP).list(path).ok()
+    fn try_list(&self, path: &str) -> Option<Vec<Value>> {
+        self.api.with_timeout(LOOKUP_TIMEOUT).list(path).ok()
     }
 
     fn send_traffic(&self, probes: &[Probe], start: Vec<Finding>) -> Report {
@@ -218,15 +218,15 @@ impl Run {
         let Some((own, address)) = own.and_then(|own| Some((own, pod::addresses(&own.object).next()?))) else {
             return Report::without_traffic(start, "no probe pod runs on this node");
         };
-        let deadline = (Instant::now() + TRAFFIC * 2).min(self.end - CLEANUP);
+        let deadline = (Instant::now() + TRAFFIC_TIMEOUT * 2).min(self.end - CLEANUP_TIMEOUT);
         let others = Vec::from_iter(probes.iter().filter(|probe| probe.node != *node && probe.has_network()));
         let policies = format!("/apis/networking.k8s.io/v1/namespaces/{namespace}/networkpolicies");
         let send = || {
-            let policies = self.api_until(deadline).list(&policies).context("cannot list NetworkPolicies")?;
+            let policies = self.api_with_deadline(deadline).list(&policies).context("cannot list NetworkPolicies")?;
             let sandbox = Sandbox::find(cri_socket, &own.object, deadline.saturating_duration_since(Instant::now()))?;
             let server = dns::name_server(&sandbox.resolv_conf()?);
             let tests: [&(dyn Fn() -> Result<String, String> + Sync); 3] =
-                [&|| self.resolve(own, server, deadline), &|| self.reach_service(deadline), &|| {
+                [&|| self.check_dns(own, server, deadline), &|| self.reach_service(deadline), &|| {
                     reach_pods(node, &others, deadline)
                 }];
             let results = sandbox.enter(address, || in_parallel(tests, |test| test()))?;
@@ -239,22 +239,22 @@ impl Run {
         let [egress, ingress] = ["Egress", "Ingress"].map(|kind| pod::isolating_policy(&own.object, &policies, kind));
         let dns = match dns {
             Err(_) if self.lacks_dns(server) => Finding::skip("the built-in DNS is disabled, and nothing replaces it"),
-            dns => report::traffic(dns, egress),
+            dns => report::traffic_finding(dns, egress),
         };
         let network = match others[..] {
             [] => Finding::skip("no probe pod runs on another node"),
-            _ => report::traffic(network, egress.or(ingress)),
+            _ => report::traffic_finding(network, egress.or(ingress)),
         };
         Report {
             create: Vec::new(),
             start,
             dns: vec![dns],
-            service: vec![report::traffic(service, egress)],
+            service: vec![report::traffic_finding(service, egress)],
             network: vec![network],
         }
     }
 
-    fn resolve(&self, own: &Probe, server: Option<IpAddr>, deadline: Instant) -> Result<String, String> {
+    fn check_dns(&self, own: &Probe, server: Option<IpAddr>, deadline: Instant) -> Result<String, String> {
         let Settings { node, dns_domain, api_service, .. } = &self.settings;
         let name = dns::api_name(dns_domain);
         let server = server.ok_or_else(|| format!("a pod on {node} has no name server"))?;
@@ -272,7 +272,7 @@ impl Run {
 
     fn lacks_dns(&self, server: Option<IpAddr>) -> bool {
         let has_no_service = |ip| {
-            let services = self.look_up(&format!("/api/v1/services?fieldSelector=spec.clusterIP%3D{ip}"));
+            let services = self.try_list(&format!("/api/v1/services?fieldSelector=spec.clusterIP%3D{ip}"));
             services.is_some_and(|services| services.is_empty())
         };
         !self.settings.has_built_in_dns && server.is_none_or(has_no_service)
@@ -288,16 +288,16 @@ impl Run {
 
     /// Deletes this run's pods, and those that earlier runs could not. Warns if some of this run's may remain.
     fn clean_up(&self, has_pods: bool) -> Option<Finding> {
-        let api = self.api_until(self.end - LOOKUP);
+        let api = self.api_with_deadline(self.end - LOOKUP_TIMEOUT);
         let delete_leftovers = || {
             let all = api.list(&self.path(&format!("pods?labelSelector={LABEL}")))?;
             let old = all.iter().filter(|pod| pod::is_leftover(pod, Timestamp::now())).take(pod::MAX_NODES);
-            let api = self.api_until(self.end - LOOKUP);
+            let api = self.api_with_deadline(self.end - LOOKUP_TIMEOUT);
             anyhow::Ok(in_parallel(old, |pod| api.delete(&self.path(&format!("pods/{}", meta::name(pod))))))
         };
         let deleted = std::thread::scope(|scope| {
             scope.spawn(delete_leftovers);
-            api.delete(&self.own_pods())
+            api.delete(&self.own_pods_url())
         });
         let error = deleted.err().filter(|_| has_pods)?;
         let fix =
@@ -313,5 +313,5 @@ fn reach_pods(own: &str, others: &[&Probe], deadline: Instant) -> Result<String,
         let error = network::retry(deadline, || network::reach_pod(ip)).err();
         (node, error.map(|error| format!("{}: {error:#}", if ip.is_ipv6() { "IPv6" } else { "IPv4" })))
     });
-    report::other_nodes(own, &attempts)
+    report::summarize_cross_node(own, &attempts)
 }

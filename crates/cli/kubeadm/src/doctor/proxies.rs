@@ -8,8 +8,8 @@ use host_setup::rest::{Api, each, has_condition};
 use host_setup::system::in_parallel;
 use serde_json::Value;
 
-use super::finding::{Finding, names};
-use super::tcp::{self, Port};
+use super::finding::{Finding, abbreviate_names};
+use super::tcp::{self, PortState};
 
 const PORT: u16 = 10256;
 const TIMEOUT: Duration = Duration::from_secs(4);
@@ -17,7 +17,7 @@ const TIMEOUT: Duration = Duration::from_secs(4);
 const MAX_NODES: usize = 128;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Proxy {
+enum ProxyHealth {
     Healthy,
     Unhealthy,
     Stopped,
@@ -30,7 +30,7 @@ pub fn check(api: &Api) -> Vec<Finding> {
         Ok(nodes) => nodes,
         Err(error) => return vec![Finding::skip(format!("{error:#}"))],
     };
-    summarize(&in_parallel(nodes.iter().filter_map(endpoint).take(MAX_NODES), |(name, at)| (name, ask(at))))
+    summarize(&in_parallel(nodes.iter().filter_map(endpoint).take(MAX_NODES), |(name, at)| (name, query_health(at))))
 }
 
 /// Returns the name and the health endpoint of a Ready node that runs Coxswain. Others may have no kube-proxy.
@@ -42,26 +42,26 @@ fn endpoint(node: &Value) -> Option<(&str, SocketAddr)> {
     (is_ours && has_condition(node, "Ready")).then_some((node["metadata"]["name"].as_str()?, at))
 }
 
-fn ask(at: SocketAddr) -> Proxy {
+fn query_health(at: SocketAddr) -> ProxyHealth {
     let get = || Api::anonymous(&format!("http://{at}"))?.with_timeout(TIMEOUT).get("/livez");
     match tcp::probe(at) {
-        Ok(Port::Open) if get().is_ok() => Proxy::Healthy,
-        Ok(Port::Open) => Proxy::Unhealthy,
-        Ok(Port::Closed) => Proxy::Stopped,
-        Err(_) => Proxy::Unknown,
+        Ok(PortState::Open) if get().is_ok() => ProxyHealth::Healthy,
+        Ok(PortState::Open) => ProxyHealth::Unhealthy,
+        Ok(PortState::Closed) => ProxyHealth::Stopped,
+        Err(_) => ProxyHealth::Unknown,
     }
 }
 
-fn summarize(all: &[(&str, Proxy)]) -> Vec<Finding> {
+fn summarize(all: &[(&str, ProxyHealth)]) -> Vec<Finding> {
     let on = |state| {
         let nodes = Vec::from_iter(all.iter().filter(|(_, found)| *found == state).map(|(name, _)| *name));
-        (!nodes.is_empty()).then(|| names(&nodes))
+        (!nodes.is_empty()).then(|| abbreviate_names(&nodes))
     };
     let findings = [
-        on(Proxy::Stopped)
+        on(ProxyHealth::Stopped)
             .map(|on| Finding::fail(format!("kube-proxy does not listen on {on}: Services go stale there"))),
-        on(Proxy::Unhealthy).map(|on| Finding::fail(format!("kube-proxy is unhealthy on {on}"))),
-        on(Proxy::Unknown).map(|on| Finding::skip(format!("port {PORT} does not answer on {on}"))),
+        on(ProxyHealth::Unhealthy).map(|on| Finding::fail(format!("kube-proxy is unhealthy on {on}"))),
+        on(ProxyHealth::Unknown).map(|on| Finding::skip(format!("port {PORT} does not answer on {on}"))),
     ];
     match Vec::from_iter(findings.into_iter().flatten()) {
         _ if all.is_empty() => vec![Finding::skip("no node is Ready")],
@@ -76,8 +76,12 @@ mod tests {
 
     #[test]
     fn a_firewall_is_no_failure_but_a_stopped_proxy_is() {
-        let problems =
-            |state| Vec::from_iter(summarize(&[("a", Proxy::Healthy), ("b", state)]).iter().map(Finding::is_problem));
-        assert_eq!([Proxy::Healthy, Proxy::Unknown, Proxy::Stopped].map(problems), [[false], [false], [true]]);
+        let problems = |state| {
+            Vec::from_iter(summarize(&[("a", ProxyHealth::Healthy), ("b", state)]).iter().map(Finding::is_problem))
+        };
+        assert_eq!(
+            [ProxyHealth::Healthy, ProxyHealth::Unknown, ProxyHealth::Stopped].map(problems),
+            [[false], [false], [true]]
+        );
     }
 }

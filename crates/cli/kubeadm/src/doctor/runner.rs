@@ -21,7 +21,7 @@ impl Check {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Show {
+pub enum OutputFilter {
     All,
     /// Failures and warnings.
     Problems,
@@ -32,7 +32,7 @@ pub enum Show {
 pub fn run(
     checks: Vec<Check>,
     limit: Duration,
-    show: Show,
+    show: OutputFilter,
     is_ignored: impl Fn(&str) -> bool,
     out: &mut impl Write,
 ) -> anyhow::Result<()> {
@@ -56,7 +56,7 @@ pub fn run(
                 Status::Fail if failed.last() != Some(&name) => failed.push(name),
                 _ => {}
             }
-            if show == Show::All || finding.is_problem() {
+            if show == OutputFilter::All || finding.is_problem() {
                 // A closed pipe must not end the process while probe pods exist.
                 let _ = out.write_all(finding.render(name, fix).as_bytes());
             }
@@ -74,7 +74,7 @@ mod tests {
 
     const LONG: Duration = Duration::from_secs(600);
 
-    fn report(checks: Vec<Check>, limit: Duration, show: Show) -> (Vec<String>, Option<String>) {
+    fn report(checks: Vec<Check>, limit: Duration, show: OutputFilter) -> (Vec<String>, Option<String>) {
         let mut out = Vec::new();
         let error = run(checks, limit, show, |name| name == "Ignored", &mut out).err();
         let lines = String::from_utf8_lossy(&out).into_owned();
@@ -97,10 +97,10 @@ mod tests {
             ]
         };
         let all = ["ok A 1", "skip A 2", "warn A 3", "warn Ignored 4"].map(String::from);
-        assert_eq!(report(checks(), LONG, Show::All), (all.to_vec(), None));
-        assert_eq!(report(checks(), LONG, Show::Problems), (all[2..].to_vec(), None));
+        assert_eq!(report(checks(), LONG, OutputFilter::All), (all.to_vec(), None));
+        assert_eq!(report(checks(), LONG, OutputFilter::Problems), (all[2..].to_vec(), None));
         let twice = vec![check("B", &[Finding::fail("1"), Finding::fail("2")]), check("C", &[Finding::fail("3")])];
-        assert_eq!(report(twice, LONG, Show::All).1.as_deref(), Some("checks failed: B, C"));
+        assert_eq!(report(twice, LONG, OutputFilter::All).1.as_deref(), Some("checks failed: B, C"));
     }
 
     #[test]
@@ -113,7 +113,7 @@ mod tests {
                 vec![Finding::ok("met")]
             })
         };
-        assert_eq!(report(vec![meet("A"), meet("B")], LONG, Show::All).0, ["ok A met", "ok B met"]);
+        assert_eq!(report(vec![meet("A"), meet("B")], LONG, OutputFilter::All).0, ["ok A met", "ok B met"]);
     }
 
     #[test]
@@ -123,8 +123,8 @@ mod tests {
                 std::thread::park()
             }
         });
-        assert_eq!(report(vec![hung], Duration::ZERO, Show::All).0, ["FAIL Hung did not finish within 0 s"]);
+        assert_eq!(report(vec![hung], Duration::ZERO, OutputFilter::All).0, ["FAIL Hung did not finish within 0 s"]);
         let broken = Check::new("Broken", "", || panic!("expected by this test"));
-        assert_eq!(report(vec![broken], LONG, Show::All).0, ["FAIL Broken ended with an internal error"]);
+        assert_eq!(report(vec![broken], LONG, OutputFilter::All).0, ["FAIL Broken ended with an internal error"]);
     }
 }

@@ -9,7 +9,7 @@ use super::finding::Finding;
 use crate::cluster_state::ClusterState;
 use crate::config::Host;
 
-const PER_HOST: [&str; 4] = ["advertise-address", "bind-address", "external-hostname", "secure-port"];
+const PER_HOST_FLAGS: [&str; 4] = ["advertise-address", "bind-address", "external-hostname", "secure-port"];
 
 pub fn check(host: &Host) -> anyhow::Result<String> {
     if !host.is_control_plane {
@@ -39,7 +39,7 @@ fn differences(pages: &[(String, String)]) -> Vec<String> {
             flags.entry(flag).or_default().entry(value).or_default().insert(server.as_str());
         }
     }
-    flags.retain(|flag, values| values.len() > 1 && !PER_HOST.contains(flag));
+    flags.retain(|flag, values| values.len() > 1 && !PER_HOST_FLAGS.contains(flag));
     let describe = |(value, servers): (_, BTreeSet<_>)| format!("{value:?} on {}", Vec::from_iter(servers).join(", "));
     let each = flags.into_iter().map(|(flag, values)| (flag, Vec::from_iter(values.into_iter().map(describe))));
     each.map(|(flag, values)| format!("--{flag} is {}", values.join(" and "))).collect()

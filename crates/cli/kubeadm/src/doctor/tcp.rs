@@ -12,13 +12,13 @@ pub const TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The state of a port, as the host itself and not a firewall reports it.
 #[derive(Debug, PartialEq, Eq)]
-pub enum Port {
+pub enum PortState {
     Open,
     Closed,
 }
 
 /// Fails if the host does not answer, or a firewall answers in its place.
-pub fn probe(to: SocketAddr) -> anyhow::Result<Port> {
+pub fn probe(to: SocketAddr) -> anyhow::Result<PortState> {
     let socket = Socket::new(Domain::for_address(to), Type::STREAM, None)?;
     if to.is_ipv6() {
         setsockopt(&socket, sockopt::Ipv6RecvErr, &true)?;
@@ -30,9 +30,9 @@ pub fn probe(to: SocketAddr) -> anyhow::Result<Port> {
         Err(error) if error.kind() == ErrorKind::ConnectionRefused => {
             let icmp = recv(socket.as_raw_fd(), &mut [0; 64], MsgFlags::MSG_ERRQUEUE | MsgFlags::MSG_DONTWAIT);
             anyhow::ensure!(icmp.is_err(), "rejected by a firewall");
-            Ok(Port::Closed)
+            Ok(PortState::Closed)
         }
-        result => Ok(result.map(|()| Port::Open)?),
+        result => Ok(result.map(|()| PortState::Open)?),
     }
 }
 
@@ -47,9 +47,9 @@ mod tests {
         let server = Socket::new(Domain::IPV4, Type::STREAM, None)?;
         server.bind(&SocketAddr::from(([127, 0, 0, 1], 0)).into())?;
         let address = server.local_addr()?.as_socket().context("an IP address")?;
-        assert_eq!(probe(address)?, Port::Closed);
+        assert_eq!(probe(address)?, PortState::Closed);
         server.listen(1)?;
-        assert_eq!(probe(address)?, Port::Open);
+        assert_eq!(probe(address)?, PortState::Open);
         Ok(())
     }
 }

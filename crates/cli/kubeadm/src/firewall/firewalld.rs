@@ -10,8 +10,8 @@ use ipnet::IpNet;
 
 use super::rules::Rule;
 
-const INPUT: &str = "coxswain-input";
-const FORWARD: &str = "coxswain-forward";
+const INPUT_POLICY: &str = "coxswain-input";
+const FORWARD_POLICY: &str = "coxswain-forward";
 
 fn path(policy: &str) -> PathBuf {
     format!("/etc/firewalld/policies/{policy}.xml").into()
@@ -29,24 +29,24 @@ fn is_running() -> bool {
 
 /// Whether firewalld runs without our policies.
 pub fn is_blocking() -> bool {
-    !path(INPUT).exists() && is_running()
+    !path(INPUT_POLICY).exists() && is_running()
 }
 
 /// Makes `rules` our only rules. A stopped firewalld applies them when it starts.
-pub fn set(rules: &[Rule]) -> anyhow::Result<()> {
+pub fn set_rules(rules: &[Rule]) -> anyhow::Result<()> {
     let mut is_changed = false;
-    for policy in [INPUT, FORWARD] {
+    for policy in [INPUT_POLICY, FORWARD_POLICY] {
         if rules.is_empty() {
             is_changed |= path(policy).exists();
             files::remove(path(policy))?;
         } else {
-            is_changed |= files::ensure(&path(policy), &render(policy, rules), files::PUBLIC)?;
+            is_changed |= files::write_if_changed(&path(policy), &render(policy, rules), files::PUBLIC_MODE)?;
         }
     }
     if !is_running() {
         return Ok(());
     }
-    let loaded = || system::run("firewall-cmd", &["--info-policy", INPUT]);
+    let loaded = || system::run("firewall-cmd", &["--info-policy", INPUT_POLICY]);
     // A reload discards firewalld's runtime configuration, so it is avoided if possible.
     if is_changed || loaded().is_ok() == rules.is_empty() {
         system::run("firewall-cmd", &["--reload"])?;
@@ -65,16 +65,16 @@ fn render(policy: &str, rules: &[Rule]) -> String {
     let mut accepted = String::new();
     for rule in rules {
         match rule {
-            Rule::Input { from, protocol, ports } if policy == INPUT => accepted.extend(
+            Rule::Input { from, protocol, ports } if policy == INPUT_POLICY => accepted.extend(
                 ports.iter().map(|port| accept(from, &format!("<port port=\"{port}\" protocol=\"{protocol}\"/>"))),
             ),
-            Rule::Forward { from, to } if policy == FORWARD => {
+            Rule::Forward { from, to } if policy == FORWARD_POLICY => {
                 accepted += &accept(from, &to.map(|to| format!("<destination address=\"{to}\"/>")).unwrap_or_default());
             }
             _ => {}
         }
     }
-    let egress = if policy == INPUT { "HOST" } else { "ANY" };
+    let egress = if policy == INPUT_POLICY { "HOST" } else { "ANY" };
     format!(
         r#"<?xml version="1.0" encoding="utf-8"?>
 <policy target="CONTINUE">
@@ -100,9 +100,9 @@ mod tests {
             Vec::from_iter(lines.map(|line| Vec::from_iter(line.split('"').skip(1).step_by(2)).join(" ")))
         };
         assert_eq!(
-            values(INPUT),
+            values(INPUT_POLICY),
             ["HOST", "ipv4 10.244.0.0/16 10250 tcp", "ipv4 192.0.2.0/24 10250 tcp", "ipv4 192.0.2.0/24 4789 udp"]
         );
-        assert_eq!(values(FORWARD), ["ANY", "ipv4 10.244.0.0/16", "ipv4 192.0.2.0/24 10.244.0.0/16"]);
+        assert_eq!(values(FORWARD_POLICY), ["ANY", "ipv4 10.244.0.0/16", "ipv4 192.0.2.0/24 10.244.0.0/16"]);
     }
 }

@@ -4,11 +4,11 @@ use anyhow::Context as _;
 use host_setup::files;
 use ipnet::IpNet;
 
-use super::rules::{Rule, Traffic};
+use super::rules::{RequiredTraffic, Rule};
 use super::{firewalld, ufw};
 
 /// Exists while kubeadm manages firewall rules. Lists the node networks that the administrator gave, one on each line.
-const NETWORKS: &str = "/var/lib/kubeadm/firewall-networks";
+const NETWORKS_FILE: &str = "/var/lib/kubeadm/firewall-networks";
 
 pub fn parse_network(text: &str) -> Result<IpNet, String> {
     match text.parse::<IpNet>() {
@@ -21,21 +21,21 @@ pub fn parse_network(text: &str) -> Result<IpNet, String> {
 }
 
 /// Lets the nodes in the `given` networks, or else in the node's own subnet, and the cluster's pods through.
-pub fn open(traffic: &Traffic, given: &[IpNet]) -> anyhow::Result<()> {
+pub fn open(traffic: &RequiredTraffic, given: &[IpNet]) -> anyhow::Result<()> {
     let text = String::from_iter(given.iter().map(|network| format!("{network}\n")));
-    files::ensure(NETWORKS.as_ref(), &text, files::PRIVATE)?;
+    files::write_if_changed(NETWORKS_FILE.as_ref(), &text, files::PRIVATE)?;
     update(traffic)
 }
 
 /// Adapts the rules of [`open`] to a new configuration. Does nothing if that was never called.
-pub fn update(traffic: &Traffic) -> anyhow::Result<()> {
-    let Some(text) = files::read(NETWORKS.as_ref())? else { return Ok(()) };
+pub fn update(traffic: &RequiredTraffic) -> anyhow::Result<()> {
+    let Some(text) = files::read(NETWORKS_FILE.as_ref())? else { return Ok(()) };
     let given = text.split_whitespace().map(parse_network).collect::<Result<Vec<_>, _>>();
-    let given = given.map_err(anyhow::Error::msg).with_context(|| format!("invalid network in {NETWORKS}"))?;
-    let own = Vec::from_iter(crate::node_addresses::of_interfaces()?.into_iter().map(|(_, network)| network));
+    let given = given.map_err(anyhow::Error::msg).with_context(|| format!("invalid network in {NETWORKS_FILE}"))?;
+    let own = Vec::from_iter(crate::node_addresses::interface_addresses()?.into_iter().map(|(_, network)| network));
     let nodes = traffic.node_networks(&given, &own);
     let shown = Vec::from_iter(nodes.iter().map(IpNet::to_string)).join(", ");
-    match &*set(&traffic.rules(&nodes))?.join(" and ") {
+    match &*set_rules(&traffic.rules(&nodes))?.join(" and ") {
         "" => println!("[firewall] neither ufw nor firewalld is installed"),
         names => println!("[firewall] {names}: accepting pods, and nodes in {shown}"),
     }
@@ -50,21 +50,21 @@ pub fn update(traffic: &Traffic) -> anyhow::Result<()> {
 
 /// Removes the rules of [`open`].
 pub fn close() -> anyhow::Result<()> {
-    if files::read_lossy(NETWORKS.as_ref())?.is_some() {
-        set(&[])?;
+    if files::read_lossy(NETWORKS_FILE.as_ref())?.is_some() {
+        set_rules(&[])?;
     }
-    files::remove(NETWORKS)
+    files::remove(NETWORKS_FILE)
 }
 
 /// Returns the names of the firewalls that are active without our rules.
-pub fn blocking() -> Vec<&'static str> {
+pub fn blocking_firewalls() -> Vec<&'static str> {
     let all = [("ufw", ufw::is_blocking()), ("firewalld", firewalld::is_blocking())];
     all.into_iter().filter_map(|(name, is_blocking)| is_blocking.then_some(name)).collect()
 }
 
 /// Warns if a firewall is active without our rules. That is no error, because its administrator may have written others.
 pub fn warn_if_blocking() {
-    for name in blocking() {
+    for name in blocking_firewalls() {
         eprintln!(
             "warning: {name} is active, and its default rules block pods and other nodes: pass --open-firewall, or run \
              `kubeadm open-firewall` on an existing node"
@@ -73,14 +73,14 @@ pub fn warn_if_blocking() {
 }
 
 /// Returns the names of the installed firewalls.
-fn set(rules: &[Rule]) -> anyhow::Result<Vec<&'static str>> {
+fn set_rules(rules: &[Rule]) -> anyhow::Result<Vec<&'static str>> {
     let mut names = Vec::new();
     if ufw::is_installed() {
-        ufw::set(rules).context("failed to change ufw's rules")?;
+        ufw::set_rules(rules).context("failed to change ufw's rules")?;
         names.push("ufw");
     }
     if firewalld::is_installed() {
-        firewalld::set(rules).context("failed to change firewalld's policies")?;
+        firewalld::set_rules(rules).context("failed to change firewalld's policies")?;
         names.push("firewalld");
     }
     Ok(names)

@@ -14,7 +14,7 @@ pub enum Port {
 
 /// The addresses and ports that a node's firewall rules are derived from.
 #[derive(Clone, Debug, Default)]
-pub struct Traffic {
+pub struct RequiredTraffic {
     /// The node's addresses, one for each IP family.
     pub addresses: Vec<IpAddr>,
     /// The cluster's pod subnets.
@@ -31,17 +31,17 @@ pub(super) enum Rule {
     Forward { from: IpNet, to: Option<IpNet> },
 }
 
-impl Traffic {
+impl RequiredTraffic {
     /// NodePorts and host ports need no rule: their packets are translated and then forwarded, which firewalld accepts by
     /// itself, and kube-proxy and kube-podnet accept before ufw's policy applies.
     pub(super) fn rules(&self, nodes: &[IpNet]) -> Vec<Rule> {
         let all_ports = [&self.from_nodes[..], &self.from_nodes_and_pods].concat();
         let mut rules = Vec::new();
         for pods in self.pods.iter().map(IpNet::trunc) {
-            rules.extend(inputs(pods, &self.from_nodes_and_pods));
+            rules.extend(input_rules(pods, &self.from_nodes_and_pods));
             rules.push(Rule::Forward { from: pods, to: None });
             for from in nodes.iter().filter(|from| from.addr().is_ipv6() == pods.addr().is_ipv6()).map(IpNet::trunc) {
-                rules.extend(inputs(from, &all_ports));
+                rules.extend(input_rules(from, &all_ports));
                 rules.push(Rule::Forward { from, to: Some(pods) });
             }
         }
@@ -58,7 +58,7 @@ impl Traffic {
     }
 }
 
-fn inputs(from: IpNet, ports: &[Port]) -> Vec<Rule> {
+fn input_rules(from: IpNet, ports: &[Port]) -> Vec<Rule> {
     let (mut tcp, mut udp) = (BTreeSet::new(), BTreeSet::new());
     for port in ports {
         match *port {
@@ -78,8 +78,8 @@ pub(super) mod tests {
         text.split_whitespace().map(|network| network.parse().expect("a network")).collect()
     }
 
-    pub fn worker() -> Traffic {
-        Traffic {
+    pub fn worker() -> RequiredTraffic {
+        RequiredTraffic {
             addresses: vec![[192, 0, 2, 5].into()],
             pods: networks("10.244.0.0/16"),
             from_nodes: vec![Port::Udp(4789)],

@@ -21,7 +21,7 @@ pub fn is_blocking() -> bool {
 }
 
 /// Makes `rules` our only rules. An inactive ufw applies them when it is enabled.
-pub fn set(rules: &[Rule]) -> anyhow::Result<()> {
+pub fn set_rules(rules: &[Rule]) -> anyhow::Result<()> {
     let commands = commands(&ufw(&["show", "added"])?, rules);
     commands.iter().try_for_each(|command| ufw(&Vec::from_iter(command.split(' '))).map(drop))
 }
@@ -33,13 +33,13 @@ fn commands(added: &str, rules: &[Rule]) -> Vec<String> {
     let ours = present.iter().filter_map(|rule| rule.strip_suffix(&mark));
     let obsolete = ours.filter(|rule| wanted.iter().all(|kept| kept != rule));
     // ufw would replace a rule that matches the same packets, even one that denies them.
-    let missing = wanted.iter().filter(|rule| present.iter().all(|other| matched(other) != matched(rule)));
+    let missing = wanted.iter().filter(|rule| present.iter().all(|other| match_clause(other) != match_clause(rule)));
     let deletions = obsolete.map(|rule| rule.replacen("allow", "delete allow", 1));
     deletions.chain(missing.map(|rule| format!("{rule} comment {COMMENT}"))).collect()
 }
 
 /// The words of a rule that say which packets it matches.
-fn matched(rule: &str) -> Vec<&str> {
+fn match_clause(rule: &str) -> Vec<&str> {
     let is_action = |word: &&str| ["allow", "deny", "reject", "limit", "log", "log-all"].contains(word);
     rule.split(' ').take_while(|word| *word != "comment").filter(|word| !is_action(word)).collect()
 }

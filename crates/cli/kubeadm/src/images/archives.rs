@@ -13,10 +13,10 @@ use serde_json::Value;
 use crate::runtime;
 
 /// A JSON object that maps paths to image names. The kubelet keeps those images for as long as the path exists.
-const PINS: &str = "/var/lib/kubelet/pinned-images.json";
+const PINNED_IMAGES_FILE: &str = "/var/lib/kubelet/pinned-images.json";
 const MAX_INDEX_BYTES: u64 = 4 << 20;
 
-type Pins = BTreeMap<PathBuf, BTreeSet<String>>;
+type PinnedImages = BTreeMap<PathBuf, BTreeSet<String>>;
 
 /// Lists the image archives in `dir`, which need not exist, in the order of their names.
 pub fn list(dir: &Path) -> io::Result<Vec<PathBuf>> {
@@ -35,24 +35,25 @@ pub fn list(dir: &Path) -> io::Result<Vec<PathBuf>> {
 
 /// Loads an archive into the runtime, and protects its images from garbage collection while the archive exists.
 pub fn import(socket: &str, archive: &Path) -> anyhow::Result<()> {
-    let names = runtime::load_image_with(socket, archive, |tar| names(tar).unwrap_or_default())?;
-    update_pins(PINS.as_ref(), archive, |pinned| *pinned = names)
+    let names = runtime::load_image_with(socket, archive, |tar| image_names(tar).unwrap_or_default())?;
+    update_pins(PINNED_IMAGES_FILE.as_ref(), archive, |pinned| *pinned = names)
 }
 
 /// Protects the image `name` from garbage collection while the path `owner` exists.
 pub fn pin(name: &str, owner: &Path) -> anyhow::Result<()> {
-    update_pins(PINS.as_ref(), owner, |pinned| pinned.extend([name.to_owned()]))
+    update_pins(PINNED_IMAGES_FILE.as_ref(), owner, |pinned| pinned.extend([name.to_owned()]))
 }
 
 fn update_pins(file: &Path, owner: &Path, change: impl FnOnce(&mut BTreeSet<String>)) -> anyhow::Result<()> {
     // A damaged file is rebuilt, because every import reads all archives.
-    let mut pins: Pins = files::read_lossy(file)?.and_then(|text| serde_json::from_str(&text).ok()).unwrap_or_default();
+    let mut pins: PinnedImages =
+        files::read_lossy(file)?.and_then(|text| serde_json::from_str(&text).ok()).unwrap_or_default();
     change(pins.entry(std::path::absolute(owner)?).or_default());
-    files::ensure(file, &format!("{}\n", serde_json::to_string_pretty(&pins)?), files::PRIVATE).map(drop)
+    files::write_if_changed(file, &format!("{}\n", serde_json::to_string_pretty(&pins)?), files::PRIVATE).map(drop)
 }
 
 /// Reads the image names of an uncompressed Docker or OCI archive.
-fn names(tar: &mut dyn Read) -> io::Result<BTreeSet<String>> {
+fn image_names(tar: &mut dyn Read) -> io::Result<BTreeSet<String>> {
     let (mut names, mut tar) = (BTreeSet::new(), tar::Archive::new(tar));
     for entry in tar.entries()? {
         let entry = entry?;
@@ -103,9 +104,9 @@ mod tests {
             ("index.json", json!({"manifests": annotations.map(|all| json!({"annotations": all}))})),
         ])?;
         let expected = BTreeSet::from(["a.test/c:1", "a:1", "b:1", "d:1"].map(String::from));
-        assert_eq!(names(&mut &tar[..])?, expected);
+        assert_eq!(image_names(&mut &tar[..])?, expected);
         for length in 0..tar.len() {
-            assert!(names(&mut &tar[..length]).unwrap_or_default().is_subset(&expected), "cut at {length}");
+            assert!(image_names(&mut &tar[..length]).unwrap_or_default().is_subset(&expected), "cut at {length}");
         }
         Ok(())
     }

@@ -13,7 +13,7 @@ const IDENTITY_TIMEOUT: SignedDuration = SignedDuration::from_mins(3);
 pub async fn find(source: &LeaseStore, target: &LeaseStore) -> anyhow::Result<Option<String>> {
     let main = if source.state.is_main { source } else { target };
     let endpoints = main.objects("masterleases/").await?;
-    if let Some((key, _)) = endpoints.iter().find(|(_, lease)| support(lease).is_null()) {
+    if let Some((key, _)) = endpoints.iter().find(|(_, lease)| move_support_annotation(lease).is_null()) {
         return Ok(Some(format!("{key} shows that an unsupported API server ran in the last 15 seconds")));
     }
     let identities = source.objects("leases/kube-system/apiserver-").await?;
@@ -21,7 +21,7 @@ pub async fn find(source: &LeaseStore, target: &LeaseStore) -> anyhow::Result<Op
     Ok(found.map(|(key, _)| format!("{key} shows that an unsupported API server ran in the last {IDENTITY_TIMEOUT:#}")))
 }
 
-fn support(object: &Value) -> &Value {
+fn move_support_annotation(object: &Value) -> &Value {
     &object["metadata"]["annotations"][SUPPORT_ANNOTATION]
 }
 
@@ -29,7 +29,7 @@ fn support(object: &Value) -> &Value {
 fn is_of_old_server(lease: &Value, now: Timestamp) -> bool {
     let renewed = lease["spec"]["renewTime"].as_str().and_then(|time| time.parse::<Timestamp>().ok());
     lease["metadata"]["labels"]["apiserver.kubernetes.io/identity"] == "kube-apiserver"
-        && *support(lease) != lease["spec"]["holderIdentity"]
+        && *move_support_annotation(lease) != lease["spec"]["holderIdentity"]
         && renewed.is_some_and(|at| now.duration_since(at) < IDENTITY_TIMEOUT)
 }
 

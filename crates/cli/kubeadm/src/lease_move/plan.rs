@@ -3,12 +3,12 @@
 use apiserver_storage::store::lease_location::Marker;
 
 /// Precedes the ID of a claim that can no longer be completed.
-pub const CANCELLED: &str = "cancelled ";
+pub const CANCELLED_PREFIX: &str = "cancelled ";
 const OCCUPIED: &str = "the target store already holds other Leases: if upstream API servers already use it, see \
                         \"Move Leases\" in docs/store.md";
 
 #[derive(Debug, Default)]
-pub struct State {
+pub struct StoreState {
     pub is_main: bool,
     pub marker: Option<Marker>,
     /// The ID of an unfinished move into this store.
@@ -16,9 +16,9 @@ pub struct State {
     pub has_leases: bool,
 }
 
-impl State {
+impl StoreState {
     pub fn open_claim(&self) -> Option<&str> {
-        self.claim.as_deref().filter(|claim| !claim.starts_with(CANCELLED))
+        self.claim.as_deref().filter(|claim| !claim.starts_with(CANCELLED_PREFIX))
     }
 }
 
@@ -34,9 +34,9 @@ pub enum Action {
     CleanUp,
 }
 
-pub fn next(source: &State, target: &State) -> Result<Action, &'static str> {
+pub fn next_action(source: &StoreState, target: &StoreState) -> Result<Action, &'static str> {
     use Marker::{Active, Moved};
-    let opposite = source.claim.as_deref().map(|claim| claim.trim_start_matches(CANCELLED));
+    let opposite = source.claim.as_deref().map(|claim| claim.trim_start_matches(CANCELLED_PREFIX));
     match (&source.marker, &target.marker) {
         (Some(Moved(id)), Some(Active(active))) if id == active => Ok(Action::CleanUp),
         (Some(Moved(id)), None | Some(Moved(_))) if target.open_claim() == Some(id) => Ok(Action::Resume),
@@ -70,14 +70,18 @@ mod tests {
             ("moved a", "active a", None, true, [Some(Action::CleanUp), Some(Action::Begin)]),
             ("active a", "moved a", None, true, [Some(Action::Begin), Some(Action::CleanUp)]),
         ] {
-            let main = State { is_main: true, marker: Marker::parse(main.as_bytes()), ..State::default() };
-            let other = State {
+            let main = StoreState { is_main: true, marker: Marker::parse(main.as_bytes()), ..StoreState::default() };
+            let other = StoreState {
                 is_main: false,
                 marker: Marker::parse(marker.as_bytes()),
                 claim: claim.map(str::to_owned),
                 has_leases,
             };
-            assert_eq!([next(&main, &other).ok(), next(&other, &main).ok()], expected, "{main:?} {other:?}");
+            assert_eq!(
+                [next_action(&main, &other).ok(), next_action(&other, &main).ok()],
+                expected,
+                "{main:?} {other:?}"
+            );
         }
     }
 }

@@ -6,7 +6,7 @@ use etcd_client::{Client, Compare, CompareOp, DeleteOptions, GetOptions, KvClien
 use host_setup::store_client::{connect_options, with_timeout};
 use tokio::task::JoinSet;
 
-use super::plan::State;
+use super::plan::StoreState;
 use crate::config::External;
 
 /// These batch sizes stay below etcd's default limits for one transaction.
@@ -27,7 +27,7 @@ pub(crate) enum Claim {
 pub(crate) struct LeaseStore {
     kv: KvClient,
     prefix: String,
-    pub state: State,
+    pub state: StoreState,
     /// The revisions of the marker and the claim in `state`; 0 if absent.
     marker_revision: i64,
     claim_revision: i64,
@@ -50,16 +50,16 @@ impl LeaseStore {
         let client = with_timeout(Box::pin(Client::connect([url], Some(connect_options(url, store.tls())?)))).await?;
         let kv = client.kv_client().max_decoding_message_size(MAX_RESPONSE_BYTES);
         let prefix = format!("/{}", prefix.trim_matches('/'));
-        let mut store = Self { kv, prefix, state: State::default(), marker_revision: 0, claim_revision: 0 };
+        let mut store = Self { kv, prefix, state: StoreState::default(), marker_revision: 0, claim_revision: 0 };
         if let Some(found) = store.get(lease_location::key(&store.prefix), GetOptions::new()).await?.kvs().first() {
             store.state.marker = Some(Marker::parse(found.value()).context("its leases-location key is malformed")?);
             store.marker_revision = found.mod_revision();
         }
-        if let Some(found) = store.get(store.claim_key(), GetOptions::new()).await?.kvs().first() {
+        if let Some(found) = store.get(store.reservation_key(), GetOptions::new()).await?.kvs().first() {
             (store.state.claim, store.claim_revision) = (Some(found.value_str()?.to_owned()), found.mod_revision());
         }
-        store.state.is_main = store.has_any("namespaces/").await?;
-        store.state.has_leases = store.has_any("leases/").await?;
+        store.state.is_main = store.has_keys_under("namespaces/").await?;
+        store.state.has_leases = store.has_keys_under("leases/").await?;
         Ok(store)
     }
 
@@ -67,7 +67,7 @@ impl LeaseStore {
         format!("{}/{name}", self.prefix)
     }
 
-    fn claim_key(&self) -> String {
+    fn reservation_key(&self) -> String {
         self.key("leases-incoming")
     }
 
@@ -75,7 +75,7 @@ impl LeaseStore {
         with_timeout(Box::pin(self.kv.clone().get(key, Some(options)))).await
     }
 
-    async fn has_any(&self, directory: &str) -> anyhow::Result<bool> {
+    async fn has_keys_under(&self, directory: &str) -> anyhow::Result<bool> {
         Ok(self.get(self.key(directory), GetOptions::new().with_prefix().with_count_only()).await?.count() > 0)
     }
 
@@ -88,7 +88,7 @@ impl LeaseStore {
     }
 
     pub async fn revision(&self) -> anyhow::Result<i64> {
-        let response = self.get(self.claim_key(), GetOptions::new()).await?;
+        let response = self.get(self.reservation_key(), GetOptions::new()).await?;
         Ok(response.header().context("the store's response has no header")?.revision())
     }
 
@@ -98,7 +98,7 @@ impl LeaseStore {
 
     /// Runs one transaction, unless another process has changed the marker or the claim.
     pub async fn write(&mut self, marker: Option<Marker>, claim: Claim, mut ops: Vec<TxnOp>) -> anyhow::Result<()> {
-        let (marker_key, claim_key) = (lease_location::key(&self.prefix), self.claim_key());
+        let (marker_key, claim_key) = (lease_location::key(&self.prefix), self.reservation_key());
         ops.extend(marker.as_ref().map(|marker| TxnOp::put(&*marker_key, marker.to_string(), None)));
         if self.state.is_main {
             ops.extend(marker.as_ref().map(|marker| lease_location::update_guard(&self.prefix, marker)));
@@ -125,7 +125,7 @@ impl LeaseStore {
     }
 
     /// Returns the key of a Lease that was written after this store's Leases were frozen.
-    pub(crate) async fn written_since_marker(&self) -> anyhow::Result<Option<String>> {
+    pub(crate) async fn lease_written_after_freeze(&self) -> anyhow::Result<Option<String>> {
         let newer = GetOptions::new().with_prefix().with_keys_only().with_min_mod_revision(self.marker_revision + 1);
         let found = self.get(self.key("leases/"), newer).await?;
         Ok(found.kvs().first().map(|kv| String::from_utf8_lossy(kv.key()).into_owned()))

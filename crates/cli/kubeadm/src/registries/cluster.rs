@@ -21,9 +21,9 @@ const KEY: &str = "registries.json";
 /// Holds the Secret's resourceVersion, a space, and the result of applying that version.
 const ANNOTATION: &str = "coxswain.io/registries";
 const PENDING: &str = "pending";
-const FAILED: &str = "failed: ";
+const FAILED_PREFIX: &str = "failed: ";
 /// How long a new node may take to register.
-const REGISTRATION: Duration = Duration::from_secs(60);
+const REGISTRATION_TIMEOUT: Duration = Duration::from_secs(60);
 const WATCH_RETRY_DELAY: Duration = Duration::from_secs(5);
 const RETRY_FIRST: Duration = Duration::from_secs(2);
 const RETRY_MAX: Duration = Duration::from_secs(300);
@@ -59,7 +59,7 @@ pub(super) fn status<'a>(secret: &Value, node: &'a Value) -> &'a str {
 }
 
 pub(super) fn is_done(status: &str) -> bool {
-    status != PENDING && !status.starts_with(FAILED)
+    status != PENDING && !status.starts_with(FAILED_PREFIX)
 }
 
 /// Applies the cluster's settings, if it has any, on a host that has not started its kubelet yet.
@@ -73,9 +73,9 @@ pub fn apply_before_start(host: &Host, timeout: Duration) -> anyhow::Result<()> 
 pub(super) fn sync(api: &Api, name: &str, socket: &str) -> anyhow::Result<()> {
     let Some(secret) = fetch(api)? else { return Ok(()) };
     let applied = settings(&secret).and_then(|settings| node::apply(socket, &settings));
-    let result = applied.as_ref().map_or_else(|error| format!("{FAILED}{error:#}"), Clone::clone);
+    let result = applied.as_ref().map_or_else(|error| format!("{FAILED_PREFIX}{error:#}"), Clone::clone);
     let patch = json!({"metadata": {"annotations": {ANNOTATION: format!("{} {result}", version(&secret))}}});
-    let reported = system::retry(REGISTRATION, || api.merge(&format!("/api/v1/nodes/{name}"), &patch));
+    let reported = system::retry(REGISTRATION_TIMEOUT, || api.merge(&format!("/api/v1/nodes/{name}"), &patch));
     println!("{}", applied?);
     reported.map(drop)
 }
@@ -99,7 +99,7 @@ pub fn check(api: anyhow::Result<Api>, name: &str) -> anyhow::Result<String> {
 /// Starts threads that run the unit `kube-registries` whenever the Secret changes, and again until it succeeds.
 ///
 /// Each new watch also runs it, so an overwritten `config.toml` is repaired within half an hour.
-pub fn follow(host: Host) {
+pub fn watch_secret(host: Host) {
     let (watcher, (wake, woken)) = (host.clone(), mpsc::sync_channel(1));
     std::thread::spawn(move || {
         let path = format!("{SECRETS}?watch=true&timeoutSeconds=1800&fieldSelector=metadata.name%3D{SECRET}");

@@ -6,12 +6,12 @@ use anyhow::{Context as _, anyhow};
 use host_setup::registry_syntax::{self as syntax, CRI_PLUGIN, quote};
 use serde_json::{Value, json};
 
-const BEGIN: &str = "# Begin of kubeadm's registry settings. Change them with `kubeadm registries apply`.";
-const END: &str = "# End of kubeadm's registry settings.";
+const BEGIN_MARKER: &str = "# Begin of kubeadm's registry settings. Change them with `kubeadm registries apply`.";
+const END_MARKER: &str = "# End of kubeadm's registry settings.";
 /// Starts a comment in a block that keeps the line that the block replaced.
-const REPLACED: &str = "# Replaced: ";
+const REPLACED_LINE_PREFIX: &str = "# Replaced: ";
 /// The text that a missing file is created with.
-pub const NEW_FILE: &str = "version = 2 # kubeadm created this file.\n";
+pub const NEW_FILE_TEXT: &str = "version = 2 # kubeadm created this file.\n";
 const VERSION_LINE: &str = "version = 2 # kubeadm added this line.\n";
 
 /// Parses a configuration. The error has only a line number, because the line may hold a password.
@@ -23,7 +23,7 @@ pub fn parse(text: &str) -> anyhow::Result<Value> {
 }
 
 /// The plugin that has the registry settings in the configuration's version.
-fn plugin(config: &Value) -> &'static str {
+fn registry_plugin(config: &Value) -> &'static str {
     match config["version"].as_u64() {
         None | Some(..=1) => "cri",
         Some(2) => CRI_PLUGIN,
@@ -55,22 +55,22 @@ pub fn registry(dump: &Value) -> &Value {
 }
 
 /// Whether the settings have one that keeps the CRI plugin from starting if `config_path` is set.
-pub fn excludes_config_path(registry: &Value) -> bool {
+pub fn conflicts_with_config_path(registry: &Value) -> bool {
     let tables = |key: &str| registry[key].as_object().into_iter().flat_map(|all| all.values());
     tables("mirrors").next().is_some() || tables("configs").any(|host| host["tls"].is_object())
 }
 
 /// Returns the text without kubeadm's blocks. A block whose end marker was deleted stays.
-pub fn strip(text: &str) -> String {
+pub fn remove_managed_blocks(text: &str) -> String {
     let (mut kept, mut block) = (String::new(), Vec::new());
     for line in text.split_inclusive('\n') {
-        if line.trim() == BEGIN {
+        if line.trim() == BEGIN_MARKER {
             kept.extend(block.drain(..));
             block.push(line);
         } else if block.is_empty() {
             kept += line;
-        } else if line.trim() == END {
-            kept.extend(block.drain(..).filter_map(|line| line.strip_prefix(REPLACED)));
+        } else if line.trim() == END_MARKER {
+            kept.extend(block.drain(..).filter_map(|line| line.strip_prefix(REPLACED_LINE_PREFIX)));
         } else {
             block.push(line);
         }
@@ -79,8 +79,8 @@ pub fn strip(text: &str) -> String {
     kept
 }
 
-fn block(body: &str) -> String {
-    if body.is_empty() { String::new() } else { format!("{BEGIN}\n{body}{END}\n") }
+fn managed_block(body: &str) -> String {
+    if body.is_empty() { String::new() } else { format!("{BEGIN_MARKER}\n{body}{END_MARKER}\n") }
 }
 
 /// Returns `base` with the directory as `config_path`, and with the credentials of these hosts.
@@ -89,18 +89,18 @@ fn block(body: &str) -> String {
 pub fn edit(base: &str, config_path: Option<&str>, logins: &[(&str, &str, &str)]) -> anyhow::Result<String> {
     let base = if base.ends_with('\n') { base.to_owned() } else { format!("{base}\n") };
     let mut expected = parse(&base)?;
-    let plugin = plugin(&expected);
+    let plugin = registry_plugin(&expected);
     let table = format!("[plugins.{}.registry]", quote(plugin));
     let mut candidates = vec![base.clone()];
     if let Some(dir) = config_path {
-        set(&mut expected, &["plugins", plugin, "registry", "config_path"], dir.into())?;
-        candidates = with_setting(&base, &table, &format!("  config_path = {}\n", quote(dir)));
+        set_at_path(&mut expected, &["plugins", plugin, "registry", "config_path"], dir.into())?;
+        candidates = config_path_candidates(&base, &table, &format!("  config_path = {}\n", quote(dir)));
     }
     for (host, username, password) in logins {
         let path = ["plugins", plugin, "registry", "configs", syntax::endpoint(host), "auth"];
-        set(&mut expected, &path, json!({"username": username, "password": password}))?;
+        set_at_path(&mut expected, &path, json!({"username": username, "password": password}))?;
     }
-    let credentials = block(&syntax::auth_toml(plugin, logins.iter().copied()));
+    let credentials = managed_block(&syntax::auth_toml(plugin, logins.iter().copied()));
     let mut candidates = candidates.into_iter().map(|text| text + &credentials);
     candidates
         .find(|text| parse(text).is_ok_and(|parsed| parsed == expected))
@@ -108,13 +108,13 @@ pub fn edit(base: &str, config_path: Option<&str>, logins: &[(&str, &str, &str)]
 }
 
 /// Returns each way to add a `config_path` line: in a new table, in place of another, or below a table's header.
-fn with_setting(base: &str, table: &str, setting: &str) -> Vec<String> {
+fn config_path_candidates(base: &str, table: &str, setting: &str) -> Vec<String> {
     let lines = Vec::from_iter(base.split_inclusive('\n'));
-    let mut all = vec![format!("{base}{}", block(&format!("{table}\n{setting}")))];
+    let mut all = vec![format!("{base}{}", managed_block(&format!("{table}\n{setting}")))];
     for (at, line) in lines.iter().enumerate() {
         let changed = match line.trim_start() {
-            code if code.starts_with("config_path") => block(&format!("{REPLACED}{line}{setting}")),
-            code if code.starts_with('[') && code.contains("registry") => format!("{line}{}", block(setting)),
+            code if code.starts_with("config_path") => managed_block(&format!("{REPLACED_LINE_PREFIX}{line}{setting}")),
+            code if code.starts_with('[') && code.contains("registry") => format!("{line}{}", managed_block(setting)),
             _ => continue,
         };
         all.push([lines[..at].concat(), changed, lines[at + 1..].concat()].concat());
@@ -122,7 +122,7 @@ fn with_setting(base: &str, table: &str, setting: &str) -> Vec<String> {
     all
 }
 
-fn set(mut config: &mut Value, path: &[&str], value: Value) -> anyhow::Result<()> {
+fn set_at_path(mut config: &mut Value, path: &[&str], value: Value) -> anyhow::Result<()> {
     for key in path {
         let table = config.as_object_mut().with_context(|| format!("the parent of {key} is not a table"))?;
         config = table.entry(*key).or_insert_with(|| json!({}));
@@ -140,7 +140,7 @@ mod tests {
     use crate::registries::settings::tests::awkward_text;
 
     const BASES: [(&str, &str); 6] = [
-        (NEW_FILE, CRI_PLUGIN),
+        (NEW_FILE_TEXT, CRI_PLUGIN),
         ("disabled_plugins = []\n", "cri"),
         ("version = 2\n[plugins]\n  [plugins.\"io.containerd.grpc.v1.cri\".cni]\n    bin_dir = \"/a\"\n", CRI_PLUGIN),
         ("version = 2\r\n[plugins.\"io.containerd.grpc.v1.cri\".registry] # mine\r\n[debug]\r\n", CRI_PLUGIN),
@@ -160,22 +160,22 @@ mod tests {
         for seed in 0..600 {
             let (base, plugin) = BASES[usize::try_from(seed)? % BASES.len()];
             let text = awkward_text(&mut StdRng::seed_from_u64(seed)).replace('\u{7f}', "");
-            let password = format!("{text}\n{END}\n{text}");
+            let password = format!("{text}\n{END_MARKER}\n{text}");
             let edited = edit(base, Some("/certs"), &[("docker.io", "me", &password)])?;
             let registry = &parse(&edited)?["plugins"][plugin]["registry"];
             assert_eq!(registry["config_path"], "/certs", "seed {seed}");
             assert_eq!(registry["configs"]["registry-1.docker.io"]["auth"]["password"], password, "seed {seed}");
-            assert_eq!(strip(&edited), base, "seed {seed}");
+            assert_eq!(remove_managed_blocks(&edited), base, "seed {seed}");
         }
         Ok(())
     }
 
     #[test]
     fn the_administrators_lines_stay() -> anyhow::Result<()> {
-        let (edited, added) = (edit(NEW_FILE, Some("/certs"), &[])?, "[debug]\nlevel = 'info'\n");
-        assert_eq!(strip(&format!("{edited}{added}")), format!("{NEW_FILE}{added}"));
-        let unfinished = format!("{}{added}", edited.replace(END, ""));
-        assert_eq!(strip(&format!("{unfinished}{}", block("a = 1\n"))), unfinished);
+        let (edited, added) = (edit(NEW_FILE_TEXT, Some("/certs"), &[])?, "[debug]\nlevel = 'info'\n");
+        assert_eq!(remove_managed_blocks(&format!("{edited}{added}")), format!("{NEW_FILE_TEXT}{added}"));
+        let unfinished = format!("{}{added}", edited.replace(END_MARKER, ""));
+        assert_eq!(remove_managed_blocks(&format!("{unfinished}{}", managed_block("a = 1\n"))), unfinished);
         Ok(())
     }
 
@@ -211,6 +211,6 @@ mod tests {
             json!({"configs": {"a": {"tls": {}}}}),
             json!({"mirrors": {}, "configs": {"a": {"auth": {}}}}),
         ];
-        assert_eq!(registries.map(|registry| excludes_config_path(&registry)), [true, true, false]);
+        assert_eq!(registries.map(|registry| conflicts_with_config_path(&registry)), [true, true, false]);
     }
 }

@@ -10,13 +10,13 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use anyhow::{Context as _, ensure};
-use host_setup::files::{self, PRIVATE, PUBLIC};
+use host_setup::files::{self, PRIVATE, PUBLIC_MODE};
 use host_setup::registry_syntax as syntax;
 use host_setup::system;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
-use super::containerd_config::{self, NEW_FILE};
+use super::containerd_config::{self, NEW_FILE_TEXT};
 use super::settings::Settings;
 use crate::runtime;
 
@@ -29,7 +29,7 @@ const TRIAL_CONFIG: &str = "/etc/containerd/config.toml.kubeadm-trial";
 const DEFAULT_HOSTS_DIR: &str = "/etc/containerd/certs.d";
 /// Holds only kubeadm's files. It is created first and removed last, so it exists while any setting is applied.
 const OWN_DIR: &str = "/etc/containerd/kubeadm-registries";
-const RECORD: &str = "/etc/containerd/kubeadm-registries/record.json";
+const UNDO_RECORD_FILE: &str = "/etc/containerd/kubeadm-registries/record.json";
 const TLS_DIR: &str = "/etc/containerd/kubeadm-registries/tls";
 const LOCK: &str = "/run/kubeadm-registries.lock";
 /// Exists between a change of `config.toml` and the restart, so that an interrupted run is completed.
@@ -49,7 +49,7 @@ struct Record {
 
 impl Record {
     fn load() -> Option<Self> {
-        serde_json::from_str(&fs::read_to_string(RECORD).ok()?).ok()
+        serde_json::from_str(&fs::read_to_string(UNDO_RECORD_FILE).ok()?).ok()
     }
 }
 
@@ -62,17 +62,17 @@ pub(super) fn is_configured() -> bool {
 pub(super) fn apply(socket: &str, settings: &Settings) -> anyhow::Result<String> {
     let _lock = lock()?;
     if settings.is_empty() {
-        return undo(socket).map(|()| "applied".to_owned());
+        return restore_config(socket).map(|()| "applied".to_owned());
     }
     let runtime = system::retry(RESTART_DEADLINE, || runtime::version(socket))?;
     if !runtime.starts_with("containerd ") {
         return Ok(format!("not applied: only containerd is supported, so configure {runtime} yourself"));
     }
     let arguments = system::arguments("containerd").context("containerd must run as the systemd unit containerd")?;
-    let other = other_config(&arguments);
+    let other = custom_config_path(&arguments);
     ensure!(other.is_none(), "containerd must use {CONFIG}, not {}", other.unwrap_or_default());
 
-    let current = files::read(CONFIG.as_ref())?.unwrap_or_else(|| NEW_FILE.to_owned());
+    let current = files::read(CONFIG.as_ref())?.unwrap_or_else(|| NEW_FILE_TEXT.to_owned());
     let (config, hosts_dir, mut kept) =
         plan_config(&current, settings).with_context(|| format!("cannot add the registry settings to {CONFIG}"))?;
     let before = Record::load();
@@ -81,11 +81,11 @@ pub(super) fn apply(socket: &str, settings: &Settings) -> anyhow::Result<String>
     }
     let record = Record { hosts_dir, config_mode: before.map_or_else(config_mode, |before| before.config_mode) };
     files::private_dir(OWN_DIR.as_ref())?;
-    files::ensure(RECORD.as_ref(), &serde_json::to_string(&record)?, PRIVATE)?;
+    files::write_if_changed(UNDO_RECORD_FILE.as_ref(), &serde_json::to_string(&record)?, PRIVATE)?;
 
     let tls_files = settings.tls_files();
     for (name, pem) in &tls_files {
-        files::ensure(&Path::new(TLS_DIR).join(name), pem, PRIVATE)?;
+        files::write_if_changed(&Path::new(TLS_DIR).join(name), pem, PRIVATE)?;
     }
     kept.extend(sync_hosts_dir(&record.hosts_dir, &settings.hosts_files(TLS_DIR.as_ref()))?);
     let unused =
@@ -110,10 +110,10 @@ pub fn remove(socket: &str) -> anyhow::Result<()> {
     // Stop the unit, which could apply the settings again. An earlier release's package has no such unit.
     let _ = system::systemctl("stop", &[UNIT]);
     let _lock = lock()?;
-    undo(socket)
+    restore_config(socket)
 }
 
-fn undo(socket: &str) -> anyhow::Result<()> {
+fn restore_config(socket: &str) -> anyhow::Result<()> {
     files::remove(TRIAL_CONFIG)?;
     if !is_configured() {
         return Ok(());
@@ -123,13 +123,13 @@ fn undo(socket: &str) -> anyhow::Result<()> {
     sync_hosts_dir(&record.hosts_dir, &BTreeMap::new())?;
     files::remove(TLS_DIR)?;
     let current = files::read(CONFIG.as_ref())?.unwrap_or_default();
-    let stripped = containerd_config::strip(&current);
+    let stripped = containerd_config::remove_managed_blocks(&current);
     let base = containerd_config::without_version(&stripped);
     if base != current {
         // The administrator may have added credentials while the file was private.
         let has_credentials = ["password", "auth]", "token"].iter().any(|word| base.contains(word));
         let mode = if has_credentials { config_mode() } else { record.config_mode };
-        write_config(Some(base).filter(|base| *base != NEW_FILE), mode)?;
+        write_config(Some(base).filter(|base| *base != NEW_FILE_TEXT), mode)?;
     }
     restart_if_pending(socket)?;
     files::remove(OWN_DIR)
@@ -141,7 +141,7 @@ fn lock() -> anyhow::Result<fs::File> {
 }
 
 /// The configuration file in containerd's command line, if it is not the usual one.
-fn other_config(arguments: &[String]) -> Option<&str> {
+fn custom_config_path(arguments: &[String]) -> Option<&str> {
     let mut words = arguments.iter().flat_map(|argument| argument.splitn(2, '='));
     words.find(|word| matches!(*word, "-c" | "--config" | "-config"))?;
     words.next().filter(|path| *path != CONFIG)
@@ -149,10 +149,10 @@ fn other_config(arguments: &[String]) -> Option<&str> {
 
 /// Returns the new `config.toml`, the directory for `hosts.toml` files, and the administrator's settings that stay.
 fn plan_config(current: &str, settings: &Settings) -> anyhow::Result<(String, PathBuf, Vec<String>)> {
-    let base = containerd_config::with_version(containerd_config::strip(current));
+    let base = containerd_config::with_version(containerd_config::remove_managed_blocks(current));
     let before = effective_registry(&base)?;
     ensure!(
-        !containerd_config::excludes_config_path(&before),
+        !containerd_config::conflicts_with_config_path(&before),
         "move its registry.mirrors and registry.configs.HOST.tls tables to the registries file: containerd does not \
          accept them together with config_path"
     );
@@ -187,7 +187,7 @@ fn effective_registry(config: &str) -> anyhow::Result<Value> {
 }
 
 fn config_mode() -> u32 {
-    fs::metadata(CONFIG).map_or(PUBLIC, |found| found.permissions().mode() & 0o777)
+    fs::metadata(CONFIG).map_or(PUBLIC_MODE, |found| found.permissions().mode() & 0o777)
 }
 
 /// Replaces `config.toml` or the file that it links to. `None` deletes it.
@@ -219,7 +219,7 @@ fn is_generated(dir: &Path) -> bool {
 
 /// Whether the administrator has configured a registry there, with a `hosts.toml` or with certificates alone.
 fn is_hand_written(dir: &Path) -> bool {
-    let has_files = || entries(dir).any(|entry| files::target_of_draft(&entry.path()).is_none());
+    let has_files = || entries(dir).any(|entry| files::target_of_temp_file(&entry.path()).is_none());
     dir.is_symlink() || dir.is_file() || (!is_generated(dir) && has_files())
 }
 
@@ -239,7 +239,7 @@ fn sync_hosts_dir(root: &Path, wanted: &BTreeMap<&str, String>) -> anyhow::Resul
         let dir = root.join(name);
         match preferred.as_ref().filter(|dir| dir.exists()).or(Some(&dir).filter(|dir| is_hand_written(dir))) {
             Some(own) => kept.push(own.display().to_string()),
-            None => drop(files::ensure(&dir.join("hosts.toml"), &format!("{HEADER}{text}"), PUBLIC)?),
+            None => drop(files::write_if_changed(&dir.join("hosts.toml"), &format!("{HEADER}{text}"), PUBLIC_MODE)?),
         }
     }
     Ok(kept)
@@ -254,7 +254,7 @@ mod tests {
         let (root, elsewhere) = (tempfile::tempdir()?, tempfile::tempdir()?);
         let root = root.path();
         let own = ["a/hosts.toml", "b/ca.crt", "c_1_/hosts.toml"];
-        own.iter().try_for_each(|path| files::write(&root.join(path), "mine", PUBLIC))?;
+        own.iter().try_for_each(|path| files::write(&root.join(path), "mine", PUBLIC_MODE))?;
         std::os::unix::fs::symlink(elsewhere.path(), root.join("d"))?;
         let wanted = |text: &str| ["a", "b", "c:1", "d", "e", "f"].map(|name| (name, text.to_owned())).into();
         sync_hosts_dir(root, &wanted("first"))?;
@@ -280,7 +280,7 @@ mod tests {
             ("containerd --config=/a.toml", Some("/a.toml")),
             ("containerd -c /a.toml", Some("/a.toml")),
         ] {
-            assert_eq!(other_config(&Vec::from_iter(line.split(' ').map(str::to_owned))), expected, "{line}");
+            assert_eq!(custom_config_path(&Vec::from_iter(line.split(' ').map(str::to_owned))), expected, "{line}");
         }
     }
 }

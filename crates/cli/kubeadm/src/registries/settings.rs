@@ -13,7 +13,7 @@ use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use serde::{Deserialize, Serialize};
 
 /// The name of the entry whose mirrors apply to registries without their own.
-const ANY: &str = "*";
+const WILDCARD_REGISTRY: &str = "*";
 /// Leaves room for suffixes in a file name of 255 bytes.
 const MAX_NAME_BYTES: usize = 200;
 const EXPECTED: &str = "expected `registries:`, with an entry for each HOST[:PORT] or \"*\" that has only the fields \
@@ -122,7 +122,7 @@ impl Settings {
     /// Each `hosts.toml`, by the name of its directory. They expect [`Self::tls_files`] in `tls_dir`.
     pub(super) fn hosts_files(&self, tls_dir: &Path) -> BTreeMap<&str, String> {
         let tls = |name: &str| {
-            let entry = self.0.get(name).filter(|_| name != ANY)?;
+            let entry = self.0.get(name).filter(|_| name != WILDCARD_REGISTRY)?;
             let line = |kind: &str| {
                 format!("{kind} = {}\n", syntax::quote(&tls_dir.join(format!("{name}.{kind}.pem")).to_string_lossy()))
             };
@@ -133,20 +133,20 @@ impl Settings {
             ];
             Some(lines.into_iter().flatten().collect::<String>())
         };
-        let default = self.0.get(ANY).and_then(|entry| entry.mirrors.as_ref());
+        let default = self.0.get(WILDCARD_REGISTRY).and_then(|entry| entry.mirrors.as_ref());
         let mut all = BTreeMap::new();
         for (name, entry) in &self.0 {
             let mirrors = entry.mirrors.as_ref().or(default).into_iter().flatten();
-            let mirrors = Vec::from_iter(mirrors.map(|url| self.spelled_as_entry(url)));
-            let host = Some(name.as_str()).filter(|name| *name != ANY);
+            let mirrors = Vec::from_iter(mirrors.map(|url| self.normalize_mirror_url(url)));
+            let host = Some(name.as_str()).filter(|name| *name != WILDCARD_REGISTRY);
             all.insert(host.unwrap_or("_default"), syntax::hosts_toml(host, &mirrors, entry.insecure, &tls));
         }
         all
     }
 
     /// Drops a default port and capitals from a mirror's host, unless an entry has that spelling.
-    fn spelled_as_entry(&self, url: &str) -> String {
-        let normalized = syntax::parse_url(url).filter(|_| !self.0.contains_key(syntax::written_authority(url)));
+    fn normalize_mirror_url(&self, url: &str) -> String {
+        let normalized = syntax::parse_url(url).filter(|_| !self.0.contains_key(syntax::raw_host_port(url)));
         normalized.as_ref().map_or(url, |url| url.as_str()).trim_end_matches('/').to_owned()
     }
 
@@ -169,12 +169,12 @@ impl Settings {
 
 fn validate_name(name: &str) -> anyhow::Result<()> {
     ensure!(name.len() <= MAX_NAME_BYTES, "a registry name has more than {MAX_NAME_BYTES} characters");
-    if name == ANY { Ok(()) } else { syntax::validate_name(name) }
+    if name == WILDCARD_REGISTRY { Ok(()) } else { syntax::validate_name(name) }
 }
 
 fn validate(name: &str, entry: &Entry) -> anyhow::Result<()> {
     validate_name(name)?;
-    if name == ANY {
+    if name == WILDCARD_REGISTRY {
         let only_mirrors = Entry { mirrors: entry.mirrors.clone().filter(|all| !all.is_empty()), ..Entry::default() };
         ensure!(
             entry.mirrors.is_some() && *entry == only_mirrors,
@@ -186,7 +186,7 @@ fn validate(name: &str, entry: &Entry) -> anyhow::Result<()> {
         // URL parsers disagree about the host of anything else.
         let is_plain = mirror.chars().all(|c| c.is_ascii_alphanumeric() || "-._~:/[]".contains(c))
             && ["http://", "https://"].iter().any(|scheme| mirror.starts_with(scheme))
-            && !syntax::written_authority(mirror).is_empty();
+            && !syntax::raw_host_port(mirror).is_empty();
         ensure!(is_plain, "each mirror of {name} must have the form http[s]://HOST[:PORT][/PATH]");
     }
     ensure!(entry.username.is_some() == entry.password.is_some(), "registry {name} needs both username and password");

@@ -11,7 +11,7 @@
 
 /// The release names that the symlinks point to.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Links {
+pub struct ReleaseLinks {
     pub current: String,
     pub previous: Option<String>,
     /// The symlink `left`: the release that an unfinished upgrade or rollback started from.
@@ -19,7 +19,7 @@ pub struct Links {
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum State {
+pub enum UpgradeState {
     /// All daemons run `current`.
     Settled { current: String, previous: Option<String> },
     /// The symlinks look settled, but a daemon runs another release. A repeated `init` or `join` of an earlier release
@@ -39,7 +39,7 @@ pub enum Action {
     SetOrigin(String),
     SetPrevious(Option<String>),
     /// Points `current` at the release, and then restarts the daemons one at a time.
-    Switch(Side),
+    Switch(TransitionEnd),
     /// Removes the WireGuard routes that only `To` uses.
     StopEncrypting,
     /// Removes the network configuration that only `From` uses.
@@ -52,7 +52,7 @@ pub enum Action {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Side {
+pub enum TransitionEnd {
     From,
     To,
 }
@@ -69,9 +69,9 @@ pub struct Transition {
     pub undo: Vec<Action>,
 }
 
-impl State {
+impl UpgradeState {
     /// `stale` is a release other than the current one that a daemon runs, and whether it is installed.
-    pub fn of(Links { current, previous, origin }: Links, stale: Option<(String, bool)>) -> Self {
+    pub fn of(ReleaseLinks { current, previous, origin }: ReleaseLinks, stale: Option<(String, bool)>) -> Self {
         // `previous` equals `current` in the middle of a transition, and then names no release to return to.
         let is_returning = previous.as_ref() == Some(&current);
         let previous = previous.filter(|_| !is_returning);
@@ -112,13 +112,13 @@ impl State {
             switch.push(Action::SetPrevious(Some(from.clone())));
             undo = vec![
                 Action::SetOrigin(to.to_owned()),
-                Action::Switch(Side::From),
+                Action::Switch(TransitionEnd::From),
                 Action::StopEncrypting,
                 Action::RemoveOrigin,
                 Action::SetPrevious(previous.filter(|previous| *previous != from).cloned()),
             ];
         }
-        switch.push(Action::Switch(Side::To));
+        switch.push(Action::Switch(TransitionEnd::To));
         let commit = vec![Action::Retire, Action::RemoveOrigin];
         Transition { from: from.clone(), to: to.to_owned(), switch, commit, undo }
     }
@@ -134,7 +134,7 @@ impl State {
             Self::RollingBack { from, to } => (from, to),
         };
         let mut switch = Vec::from_iter(self.interrupted().is_none().then(|| Action::ForgetConfigChange(to.clone())));
-        switch.extend([Action::SetOrigin(from.clone()), Action::Switch(Side::To)]);
+        switch.extend([Action::SetOrigin(from.clone()), Action::Switch(TransitionEnd::To)]);
         let commit = vec![Action::Retire, Action::RevertConfig, Action::RenameOriginToPrevious];
         Some(Transition { from: from.clone(), to: to.clone(), switch, commit, undo: Vec::new() })
     }
@@ -147,19 +147,19 @@ mod tests {
     /// A host with two daemons.
     #[derive(Clone, Debug, PartialEq)]
     struct Host {
-        links: Links,
+        links: ReleaseLinks,
         daemons: [String; 2],
     }
 
     fn settled(current: &str, previous: Option<&str>) -> Host {
-        let links = Links { current: current.into(), previous: previous.map(Into::into), origin: None };
+        let links = ReleaseLinks { current: current.into(), previous: previous.map(Into::into), origin: None };
         Host { links, daemons: [current.into(), current.into()] }
     }
 
     impl Host {
-        fn state(&self) -> State {
+        fn state(&self) -> UpgradeState {
             let stale = self.daemons.iter().find(|running| **running != self.links.current);
-            State::of(self.links.clone(), stale.map(|running| (running.clone(), true)))
+            UpgradeState::of(self.links.clone(), stale.map(|running| (running.clone(), true)))
         }
 
         /// Returns the host after each single change of a transition, which are the points where it can crash.
@@ -172,7 +172,7 @@ mod tests {
                     Action::RemoveOrigin => host.links.origin = None,
                     Action::RenameOriginToPrevious => host.links.previous = host.links.origin.take(),
                     Action::Switch(side) => {
-                        let release = if side == Side::To { &transition.to } else { &transition.from };
+                        let release = if side == TransitionEnd::To { &transition.to } else { &transition.from };
                         host.links.current.clone_from(release);
                         for index in 0..2 {
                             all.push(host.clone());

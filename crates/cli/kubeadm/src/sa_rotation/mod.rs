@@ -24,9 +24,9 @@ use crate::shared_keys::{self, Files};
 use crate::{ca_rotation, paths, token};
 
 pub const SECRET: &str = "kubeadm-sa";
-const STATE: &str = "rotation.json";
+const STATE_DATA_KEY: &str = "rotation.json";
 const KEY: &str = "pki/sa.key";
-const PUBLIC: &str = "pki/sa.pub";
+const PUBLIC_KEY_FILE: &str = "pki/sa.pub";
 /// The Node annotation with the stage that a control-plane node has applied.
 const APPLIED: &str = "coxswain.io/service-account-key";
 const TIMEOUT: Duration = Duration::from_secs(180);
@@ -36,16 +36,16 @@ fn encryption_key() -> anyhow::Result<String> {
 }
 
 /// Returns the rotation in progress, and the resourceVersion of its Secret.
-fn published(api: &Api) -> anyhow::Result<Option<(Rotation, Value)>> {
+fn published_rotation(api: &Api) -> anyhow::Result<Option<(Rotation, Value)>> {
     let Some(secret) = api.find(&format!("{SECRETS}/{SECRET}"))? else { return Ok(None) };
-    let text = shared_keys::decrypt(&secret, &encryption_key()?)?.remove(STATE).unwrap_or_default();
+    let text = shared_keys::decrypt(&secret, &encryption_key()?)?.remove(STATE_DATA_KEY).unwrap_or_default();
     let rotation = serde_json::from_str(&text).with_context(|| format!("invalid Secret kube-system/{SECRET}"))?;
     Ok(Some((rotation, secret["metadata"]["resourceVersion"].clone())))
 }
 
 /// Fails if another command has published since `version`. Returns the new resourceVersion.
 fn publish(api: &Api, rotation: &Rotation, version: Option<Value>) -> anyhow::Result<Value> {
-    let state = Files::from([(STATE.to_owned(), json!(rotation).to_string())]);
+    let state = Files::from([(STATE_DATA_KEY.to_owned(), json!(rotation).to_string())]);
     let mut secret = shared_keys::encrypt(SECRET, &state, &encryption_key()?);
     let written = match version {
         Some(version) => {
@@ -59,14 +59,14 @@ fn publish(api: &Api, rotation: &Rotation, version: Option<Value>) -> anyhow::Re
 
 /// Applies the published stage on this control-plane node. Called by `kube-certs`.
 pub fn apply_stage(api: &Api, host: &Host) -> anyhow::Result<()> {
-    let Some((rotation, _)) = published(api)? else { return Ok(()) };
-    files::ensure(&paths::etc(PUBLIC), &rotation.public_keys()?, files::PUBLIC)?;
-    files::ensure(&paths::etc(KEY), rotation.signing_key(), files::PRIVATE)?;
+    let Some((rotation, _)) = published_rotation(api)? else { return Ok(()) };
+    files::write_if_changed(&paths::etc(PUBLIC_KEY_FILE), &rotation.public_keys()?, files::PUBLIC_MODE)?;
+    files::write_if_changed(&paths::etc(KEY), rotation.signing_key(), files::PRIVATE)?;
     let (node, fingerprint) = (format!("/api/v1/nodes/{}", host.name()), rotation.fingerprint()?);
     if api.get(&node)?["metadata"]["annotations"][APPLIED] == *fingerprint {
         return Ok(());
     }
-    system::retry(TIMEOUT / 12, || is_loaded(host, host.address(), &rotation))?;
+    system::retry(TIMEOUT / 12, || check_keys_loaded(host, host.address(), &rotation))?;
     if rotation.stage != Stage::Trust {
         // Restart the controller manager: it reads the key only at startup, and its controllers hold tokens.
         system::reset_start_limit(&["kube-controller-manager"]);
@@ -77,7 +77,7 @@ pub fn apply_stage(api: &Api, host: &Host) -> anyhow::Result<()> {
 }
 
 /// Asks one API server which keys it accepts, and which it signs with.
-fn is_loaded(host: &Host, server: SocketAddr, rotation: &Rotation) -> anyhow::Result<()> {
+fn check_keys_loaded(host: &Host, server: SocketAddr, rotation: &Rotation) -> anyhow::Result<()> {
     let api = host.api_at(server)?;
     let keys = api.get("/openid/v1/jwks")?;
     let accepts = |key: &str| key_id(key).map(|id| each(&keys["keys"]).any(|key| key["kid"] == *id));
@@ -95,7 +95,7 @@ fn is_loaded(host: &Host, server: SocketAddr, rotation: &Rotation) -> anyhow::Re
     Ok(())
 }
 
-fn all_applied(host: &Host, rotation: &Rotation) -> anyhow::Result<()> {
+fn check_stage_applied(host: &Host, rotation: &Rotation) -> anyhow::Result<()> {
     let (api, fingerprint) = (host.api()?, rotation.fingerprint()?);
     for (name, server) in ClusterState::fetch(&api)?.servers {
         ensure!(
@@ -103,14 +103,14 @@ fn all_applied(host: &Host, rotation: &Rotation) -> anyhow::Result<()> {
             "{name} has not applied the current ServiceAccount keys: upgrade it, check `journalctl -u kube-certs` \
              there, or run `kubeadm remove-node {name}` if it is permanently lost"
         );
-        is_loaded(host, server, rotation).context(name)?;
+        check_keys_loaded(host, server, rotation).context(name)?;
     }
     Ok(())
 }
 
 /// Fails while control-plane nodes may have different keys.
 pub fn check_all_applied(host: &Host) -> anyhow::Result<()> {
-    published(&host.api()?)?.map_or(Ok(()), |(rotation, _)| all_applied(host, &rotation))
+    published_rotation(&host.api()?)?.map_or(Ok(()), |(rotation, _)| check_stage_applied(host, &rotation))
 }
 
 fn check_old_key_is_unused(api: &Api, rotation: &Rotation) -> anyhow::Result<()> {
@@ -118,7 +118,7 @@ fn check_old_key_is_unused(api: &Api, rotation: &Rotation) -> anyhow::Result<()>
     let key = |object: &Value| format!("{}/{}", api::meta::namespace(object), api::meta::name(object));
     for pod in api.list_paged("/api/v1/pods") {
         let pod = pod?;
-        last = last.max(rotation.renewed_by(&pod).map(|time| (time, key(&pod))));
+        last = last.max(rotation.token_renewal_deadline(&pod).map(|time| (time, key(&pod))));
     }
     if let Some((time, name)) = last.filter(|(time, _)| *time > Timestamp::now()) {
         users.push(format!("pods such as {name} may use it until {time:.0}: wait, or recreate them"));
@@ -137,7 +137,7 @@ fn check_old_key_is_unused(api: &Api, rotation: &Rotation) -> anyhow::Result<()>
 fn begin(host: &Host) -> anyhow::Result<Rotation> {
     let args = || host.cluster.api_server.extra_args.iter().chain(&host.cluster.controller_manager.extra_args);
     for (flag, file) in
-        [("signing-key-file", KEY), ("private-key-file", KEY), ("signing-endpoint", KEY), ("key-file", PUBLIC)]
+        [("signing-key-file", KEY), ("private-key-file", KEY), ("signing-endpoint", KEY), ("key-file", PUBLIC_KEY_FILE)]
     {
         let (flag, file) = (format!("service-account-{flag}"), paths::etc(file));
         let given = Vec::from_iter(args().filter(|arg| arg.name == flag));
@@ -147,18 +147,18 @@ fn begin(host: &Host) -> anyhow::Result<Rotation> {
         );
     }
     let (new_key, _) = pki::authority::service_account_keys_with(host.key_algorithm())?;
-    Rotation::new(files::text(paths::etc(KEY))?, files::text(paths::etc(PUBLIC))?, new_key)
+    Rotation::new(files::text(paths::etc(KEY))?, files::text(paths::etc(PUBLIC_KEY_FILE))?, new_key)
 }
 
 pub fn run(host: &Host, stage: Stage, force: bool, dry_run: bool) -> anyhow::Result<()> {
     let api = host.api()?;
-    let (before, version) = published(&api)?.unzip();
+    let (before, version) = published_rotation(&api)?.unzip();
     ensure!(before.is_some() || stage == Stage::Trust, "no rotation is in progress; {ORDER}");
     let mut after = before.as_ref().map_or_else(|| begin(host), |before| before.advance(stage))?;
     if let Some(before) = before.filter(|before| before.stage != stage) {
-        all_applied(host, &before)?;
+        check_stage_applied(host, &before)?;
         match stage {
-            Stage::Sign => ca_rotation::forget_finished(&api, host, dry_run)?,
+            Stage::Sign => ca_rotation::delete_finished_secret(&api, host, dry_run)?,
             Stage::Finish if !force => check_old_key_is_unused(&api, &before)?,
             _ => {}
         }
@@ -168,11 +168,11 @@ pub fn run(host: &Host, stage: Stage, force: bool, dry_run: bool) -> anyhow::Res
         return Ok(());
     }
     // The uploaded keys would be outdated for a control-plane node that joins with them.
-    let uploaded = format!("{SECRETS}/{}", token::CERTS);
+    let uploaded = format!("{SECRETS}/{}", token::CERTS_SECRET);
     api.delete(&uploaded)?;
     let version = publish(&api, &after, version)?;
     println!("[rotate-sa] waiting for all control-plane nodes");
-    system::retry(TIMEOUT, || all_applied(host, &after))?;
+    system::retry(TIMEOUT, || check_stage_applied(host, &after))?;
     match stage {
         Stage::Trust => println!("[rotate-sa] both keys are accepted; next, run `kubeadm certs rotate-sa sign`"),
         Stage::Sign => {

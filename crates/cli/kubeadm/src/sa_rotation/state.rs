@@ -37,18 +37,21 @@ pub struct Rotation {
     pub signing_since: Option<Timestamp>,
 }
 
-fn public(key: &str) -> anyhow::Result<Vec<u8>> {
+fn public_key_of(key: &str) -> anyhow::Result<Vec<u8>> {
     pki::key::public(key.as_bytes())?.into_iter().next().context("no key found")
 }
 
 /// Returns the ID that tokens and the JWKS give this key.
 pub fn key_id(key: &str) -> anyhow::Result<String> {
-    Ok(BASE64_URL_SAFE_NO_PAD.encode(digest(&SHA256, &public(key)?)))
+    Ok(BASE64_URL_SAFE_NO_PAD.encode(digest(&SHA256, &public_key_of(key)?)))
 }
 
 impl Rotation {
     pub fn new(old_key: String, old_public: String, new_key: String) -> anyhow::Result<Self> {
-        ensure!(pki::key::public(old_public.as_bytes())?.contains(&public(&old_key)?), "sa.key does not match sa.pub");
+        ensure!(
+            pki::key::public(old_public.as_bytes())?.contains(&public_key_of(&old_key)?),
+            "sa.key does not match sa.pub"
+        );
         Ok(Self { stage: Stage::Trust, old_key, new_key, old_public, signing_since: None })
     }
 
@@ -72,9 +75,9 @@ impl Rotation {
 
     /// The contents of `sa.pub` at this stage.
     pub fn public_keys(&self) -> anyhow::Result<String> {
-        let (mut all, old) = (pki::key::public(self.old_public.as_bytes())?, public(&self.old_key)?);
+        let (mut all, old) = (pki::key::public(self.old_public.as_bytes())?, public_key_of(&self.old_key)?);
         all.retain(|key| self.stage != Stage::Finish || *key != old);
-        all.push(public(&self.new_key)?);
+        all.push(public_key_of(&self.new_key)?);
         let pem = |der: &Vec<u8>| {
             let lines = Vec::from_iter(der.chunks(48).map(|line| BASE64_STANDARD.encode(line))).join("\n");
             format!("-----BEGIN PUBLIC KEY-----\n{lines}\n-----END PUBLIC KEY-----\n")
@@ -94,7 +97,7 @@ impl Rotation {
     }
 
     /// Returns until when a pod may use a token of the old key, if it can have one.
-    pub fn renewed_by(&self, pod: &Value) -> Option<Timestamp> {
+    pub fn token_renewal_deadline(&self, pod: &Value) -> Option<Timestamp> {
         let since = self.signing_since?;
         let created: Timestamp = pod["metadata"]["creationTimestamp"].as_str()?.parse().ok()?;
         if created > since || matches!(pod["status"]["phase"].as_str(), Some("Succeeded" | "Failed")) {
@@ -158,7 +161,7 @@ mod tests {
             let volume = json!({"projected": {"sources": [{"serviceAccountToken": {"expirationSeconds": lifetime}}]}});
             let pod = json!({"metadata": {"creationTimestamp": Timestamp::from_second(created)?},
                 "spec": {"volumes": [volume]}, "status": {"phase": phase}});
-            assert_eq!(rotation.renewed_by(&pod).map(Timestamp::as_second), expected);
+            assert_eq!(rotation.token_renewal_deadline(&pod).map(Timestamp::as_second), expected);
         }
         Ok(())
     }

@@ -27,7 +27,7 @@ const EPOCHS: &str = "/coxswain.io/superseded-epochs/";
 /// A key prefix, followed by the time of a restore. The value is the address of a member of the restored store.
 const NOTICES: &str = "/coxswain.io/restore-notices/";
 /// For how long after a restore its notice is sent.
-const NOTICE_PERIOD: SignedDuration = SignedDuration::from_hours(90 * 24);
+const RESTORE_NOTICE_LIFETIME: SignedDuration = SignedDuration::from_hours(90 * 24);
 /// A shorter downtime is an election or a restart.
 const MIN_DOWNTIME: SignedDuration = SignedDuration::from_secs(5);
 const MAX_DOWNTIMES: usize = 64;
@@ -35,7 +35,7 @@ const MAX_DOWNTIMES: usize = 64;
 /// The values of the keys below a prefix, by the time in their name.
 type ValuesByTime = BTreeMap<Timestamp, String>;
 
-pub(crate) fn key(epoch: &str) -> String {
+pub(crate) fn epoch_key(epoch: &str) -> String {
     format!("{EPOCHS}{epoch}")
 }
 
@@ -45,7 +45,7 @@ fn with_short_timeout<T>(request: impl Future<Output = Result<T, etcd_client::Er
 }
 
 /// Reads the keys below a prefix. This needs no quorum.
-fn read(client: &mut Client, prefix: &str) -> Option<ValuesByTime> {
+fn read_prefix(client: &mut Client, prefix: &str) -> Option<ValuesByTime> {
     let found = with_short_timeout(client.get(prefix, Some(GetOptions::new().with_prefix().with_serializable())))?;
     let parse = |one: &etcd_client::KeyValue| {
         Some((one.key_str().ok()?.strip_prefix(prefix)?.parse().ok()?, one.value_str().ok()?.to_owned()))
@@ -61,23 +61,23 @@ fn members(client: &mut Client) -> Option<Vec<IpAddr>> {
 pub fn record_restore(own: IpAddr, epoch: &str, old: &[IpAddr], now: Timestamp) -> anyhow::Result<()> {
     let (mut client, old) = (members::connect(own)?, Vec::from_iter(old.iter().map(IpAddr::to_string)));
     // Members of release 0.2.1 ask only for the key of their own epoch.
-    blocking(client.put(key(epoch), "see kubeadm restore", None))?;
-    blocking(client.put(key(&now.to_string()), old.join(" "), None)).map(drop)
+    blocking(client.put(epoch_key(epoch), "see kubeadm restore", None))?;
+    blocking(client.put(epoch_key(&now.to_string()), old.join(" "), None)).map(drop)
 }
 
 /// Deletes the fencing keys that the store at `own` has from its backup.
-pub fn clear(own: IpAddr) -> anyhow::Result<()> {
+pub fn clear_fencing_keys(own: IpAddr) -> anyhow::Result<()> {
     blocking(members::connect(own)?.delete(EPOCHS, Some(DeleteOptions::new().with_prefix()))).map(drop)
 }
 
 /// Sends the notices of the store at `own` every `period`. Returns when each old member has one or has joined again.
-pub fn send_notices(own: IpAddr, period: Duration) {
+pub fn send_restore_notices(own: IpAddr, period: Duration) {
     let mut delivered = BTreeSet::new();
     loop {
         let client = members::connect(own).ok();
-        let state = client.and_then(|mut client| Some((read(&mut client, EPOCHS)?, members(&mut client)?)));
+        let state = client.and_then(|mut client| Some((read_prefix(&mut client, EPOCHS)?, members(&mut client)?)));
         if let Some((epochs, members)) = state {
-            let due = &notices_due(&epochs, &members, Timestamp::now()) - &delivered;
+            let due = &pending_restore_notices(&epochs, &members, Timestamp::now()) - &delivered;
             if due.is_empty() {
                 return;
             }
@@ -91,8 +91,8 @@ pub fn send_notices(own: IpAddr, period: Duration) {
     }
 }
 
-fn notices_due(epochs: &ValuesByTime, members: &[IpAddr], now: Timestamp) -> BTreeSet<(Timestamp, IpAddr)> {
-    let recent = epochs.iter().filter(|(time, _)| now.duration_since(**time) < NOTICE_PERIOD);
+fn pending_restore_notices(epochs: &ValuesByTime, members: &[IpAddr], now: Timestamp) -> BTreeSet<(Timestamp, IpAddr)> {
+    let recent = epochs.iter().filter(|(time, _)| now.duration_since(**time) < RESTORE_NOTICE_LIFETIME);
     let old = recent.flat_map(|(time, old)| old.split(' ').filter_map(|ip| Some((*time, ip.parse().ok()?))));
     old.filter(|(_, ip)| !members.contains(ip)).collect()
 }
@@ -103,7 +103,7 @@ pub struct Peers(BTreeMap<IpAddr, Client>);
 
 impl Peers {
     /// Returns a member of a store that has replaced that of `epoch`, and does not have the member at `own`.
-    pub fn successor(
+    pub fn find_replacement_store(
         &mut self,
         own: IpAddr,
         epoch: Timestamp,
@@ -113,8 +113,8 @@ impl Peers {
         let peers = peers.into_iter().filter(|ip| *ip != own);
         let answers = in_parallel(peers.map(|ip| (ip, open.remove(&ip))), |(ip, client)| {
             let mut client = client.or_else(|| members::connect(ip).ok())?;
-            let members = supersedes(&read(&mut client, EPOCHS)?, epoch).then(|| members(&mut client));
-            Some((ip, client, excludes(members.flatten().as_deref(), own).then_some(ip)))
+            let members = is_epoch_superseded(&read_prefix(&mut client, EPOCHS)?, epoch).then(|| members(&mut client));
+            Some((ip, client, new_store_excludes(members.flatten().as_deref(), own).then_some(ip)))
         });
         let mut found = None;
         for (ip, client, successor) in answers.into_iter().flatten() {
@@ -126,7 +126,7 @@ impl Peers {
 }
 
 /// A key also covers earlier epochs, since a backup may be older than the last restore or recovery.
-fn supersedes(epochs: &ValuesByTime, own: Timestamp) -> bool {
+fn is_epoch_superseded(epochs: &ValuesByTime, own: Timestamp) -> bool {
     epochs.range(own..).next().is_some()
 }
 
@@ -144,8 +144,8 @@ impl OwnMember {
     }
 
     /// Returns the time and the sender of each notice of a restore since `epoch`, if the member last had a quorum.
-    pub fn notices(&mut self, epoch: Timestamp) -> Vec<(Timestamp, IpAddr)> {
-        let all = self.0.as_mut().and_then(|client| read(client, NOTICES)).unwrap_or_default();
+    pub fn restore_notices(&mut self, epoch: Timestamp) -> Vec<(Timestamp, IpAddr)> {
+        let all = self.0.as_mut().and_then(|client| read_prefix(client, NOTICES)).unwrap_or_default();
         all.range(epoch..).filter_map(|(time, sender)| Some((*time, sender.parse().ok()?))).collect()
     }
 }
@@ -166,13 +166,13 @@ impl Downtimes {
     pub fn record(&mut self, new: Range<Timestamp>) {
         let length = |it: &Range<Timestamp>| it.end.duration_since(it.start);
         let is_extended = |old: &Range<Timestamp>| new.start <= old.start && old.end <= new.end;
-        self.0.retain(|old| !is_extended(old) && new.end.duration_since(old.end) < NOTICE_PERIOD);
+        self.0.retain(|old| !is_extended(old) && new.end.duration_since(old.end) < RESTORE_NOTICE_LIFETIME);
         self.0.extend((length(&new) >= MIN_DOWNTIME).then_some(new));
         self.0.sort_by_key(|it| -length(it));
         self.0.truncate(MAX_DOWNTIMES);
     }
 
-    pub fn include(&self, time: Timestamp) -> bool {
+    pub fn was_down_at(&self, time: Timestamp) -> bool {
         self.0.iter().any(|it| it.contains(&time))
     }
 }
@@ -185,7 +185,7 @@ impl std::fmt::Display for Downtimes {
 
 /// Whether the new store lacks the member at `own`. The epoch alone does not tell: a member of the new store keeps the
 /// old one while admission defers the update of `kubeadm-config`.
-fn excludes(successor: Option<&[IpAddr]>, own: IpAddr) -> bool {
+fn new_store_excludes(successor: Option<&[IpAddr]>, own: IpAddr) -> bool {
     successor.is_some_and(|members| !members.contains(&own))
 }
 
@@ -196,9 +196,9 @@ mod tests {
     #[test]
     fn only_a_host_outside_the_new_store_is_fenced() {
         let [own, other] = [1_u8, 2].map(|last| IpAddr::from([192, 0, 2, last]));
-        assert!(excludes(Some(&[other]), own));
-        assert!(!excludes(Some(&[other, own]), own));
-        assert!(!excludes(None, own));
+        assert!(new_store_excludes(Some(&[other]), own));
+        assert!(!new_store_excludes(Some(&[other, own]), own));
+        assert!(!new_store_excludes(None, own));
     }
 
     fn at(second: i64) -> Timestamp {
@@ -208,7 +208,7 @@ mod tests {
     #[test]
     fn a_restore_supersedes_every_earlier_epoch() {
         let epochs = ValuesByTime::from([(at(10), "see kubeadm restore".to_owned()), (at(30), String::new())]);
-        assert_eq!([10, 20, 31].map(|epoch| supersedes(&epochs, at(epoch))), [true, true, false]);
+        assert_eq!([10, 20, 31].map(|epoch| is_epoch_superseded(&epochs, at(epoch))), [true, true, false]);
     }
 
     #[test]
@@ -221,10 +221,10 @@ mod tests {
             downtimes.record(at(boot * 100)..at(boot * 100 + 10));
         }
         downtimes.record(at(50_000)..at(50_002));
-        assert_eq!([15, 35, 45, 50_001].map(|time| downtimes.include(at(time))), [false, true, false, false]);
+        assert_eq!([15, 35, 45, 50_001].map(|time| downtimes.was_down_at(at(time))), [false, true, false, false]);
         assert_eq!(downtimes.0.len(), MAX_DOWNTIMES);
-        downtimes.record(at(41) + NOTICE_PERIOD..at(42) + NOTICE_PERIOD);
-        assert!(!downtimes.include(at(35)));
+        downtimes.record(at(41) + RESTORE_NOTICE_LIFETIME..at(42) + RESTORE_NOTICE_LIFETIME);
+        assert!(!downtimes.was_down_at(at(35)));
     }
 
     #[test]
@@ -232,12 +232,12 @@ mod tests {
         let [joined, off] = [1_u8, 2].map(|last| IpAddr::from([192, 0, 2, last]));
         let epochs =
             ValuesByTime::from([(at(10), "see kubeadm restore".to_owned()), (at(30), format!("{joined} {off}"))]);
-        assert_eq!(notices_due(&epochs, &[joined], at(40)), [(at(30), off)].into());
-        assert_eq!(notices_due(&epochs, &[joined], at(30) + NOTICE_PERIOD), [].into());
+        assert_eq!(pending_restore_notices(&epochs, &[joined], at(40)), [(at(30), off)].into());
+        assert_eq!(pending_restore_notices(&epochs, &[joined], at(30) + RESTORE_NOTICE_LIFETIME), [].into());
     }
 
     #[test]
     fn the_stored_key_is_stable() {
-        assert_eq!(key("2026-01-01T00:00:00Z"), "/coxswain.io/superseded-epochs/2026-01-01T00:00:00Z");
+        assert_eq!(epoch_key("2026-01-01T00:00:00Z"), "/coxswain.io/superseded-epochs/2026-01-01T00:00:00Z");
     }
 }

@@ -28,7 +28,7 @@ pub struct Unhealthy {
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-enum State {
+enum MemberState {
     /// Neither port accepts connections.
     Unreachable,
     /// It runs, but a read that needs a quorum fails with this error.
@@ -41,7 +41,7 @@ struct Member {
     name: String,
     is_own: bool,
     is_voter: bool,
-    state: State,
+    state: MemberState,
 }
 
 fn with_short_timeout<T>(request: impl Future<Output = Result<T, etcd_client::Error>>) -> anyhow::Result<T> {
@@ -50,7 +50,7 @@ fn with_short_timeout<T>(request: impl Future<Output = Result<T, etcd_client::Er
 }
 
 /// Makes a read that needs a quorum, and returns the ID of the store.
-pub fn read(client: &mut Client) -> anyhow::Result<u64> {
+pub fn read_cluster_id(client: &mut Client) -> anyhow::Result<u64> {
     Ok(with_short_timeout(client.get("health", None))?.header().map_or(0, etcd_client::ResponseHeader::cluster_id))
 }
 
@@ -60,13 +60,13 @@ pub fn alarms(client: &mut Client) -> anyhow::Result<Vec<&'static str>> {
     Ok(raised.alarms().iter().map(|one| one.alarm().as_str_name()).collect())
 }
 
-fn state(ip: IpAddr) -> State {
+fn state(ip: IpAddr) -> MemberState {
     let accepts = |port| TcpStream::connect_timeout(&(ip, port).into(), CONNECT_TIMEOUT).is_ok();
     if !in_parallel([CLIENT_PORT, PEER_PORT], accepts).contains(&true) {
-        return State::Unreachable;
+        return MemberState::Unreachable;
     }
-    let id = members::connect(ip).and_then(|mut client| read(&mut client));
-    id.map_or_else(|error| State::Failing(error.root_cause().to_string()), State::Healthy)
+    let id = members::connect(ip).and_then(|mut client| read_cluster_id(&mut client));
+    id.map_or_else(|error| MemberState::Failing(error.root_cause().to_string()), MemberState::Healthy)
 }
 
 /// Tests every member that the one at `own` lists. If it does not answer, tests the `known` members instead.
@@ -80,36 +80,36 @@ pub fn check(own: IpAddr, mut known: Members) -> Result<String, Unhealthy> {
         })),
         Err(_) => Vec::from_iter(known.into_iter().map(|(ip, name)| (Some(ip), name, true))),
     };
-    evaluate(&in_parallel(all, |(ip, name, is_voter)| {
-        let state = ip.map_or(State::Unreachable, state);
+    summarize_health(&in_parallel(all, |(ip, name, is_voter)| {
+        let state = ip.map_or(MemberState::Unreachable, state);
         Member { name, is_own: ip == Some(own), is_voter, state }
     }))
 }
 
-fn evaluate(members: &[Member]) -> Result<String, Unhealthy> {
-    let own = members.iter().find(|member| member.is_own).map_or(&State::Unreachable, |member| &member.state);
+fn summarize_health(members: &[Member]) -> Result<String, Unhealthy> {
+    let own = members.iter().find(|member| member.is_own).map_or(&MemberState::Unreachable, |member| &member.state);
     let fault = |member: &Member| match (&member.state, own) {
-        (State::Unreachable, _) => Some(format!("{}: unreachable", member.name)),
-        (State::Failing(error), _) => Some(format!("{}: {error}", member.name)),
-        (State::Healthy(theirs), State::Healthy(ours)) if theirs != ours => {
+        (MemberState::Unreachable, _) => Some(format!("{}: unreachable", member.name)),
+        (MemberState::Failing(error), _) => Some(format!("{}: {error}", member.name)),
+        (MemberState::Healthy(theirs), MemberState::Healthy(ours)) if theirs != ours => {
             Some(format!("{}: {OTHER_CLUSTER}", member.name))
         }
-        (State::Healthy(_), _) => None,
+        (MemberState::Healthy(_), _) => None,
     };
     let faults = Vec::from_iter(members.iter().filter_map(fault)).join("; ");
     let voters = members.iter().filter(|member| member.is_voter).count();
     if faults.is_empty() {
         return Ok(format!("{} members, failure tolerance {}", members.len(), voters.saturating_sub(1) / 2));
     }
-    let running = members.iter().filter(|member| member.is_voter && member.state != State::Unreachable).count();
+    let running = members.iter().filter(|member| member.is_voter && member.state != MemberState::Unreachable).count();
     let needed = voters / 2 + 1;
     let too_few = format!("no quorum: it needs {needed} of {voters} members, and this node reaches {running}");
     let (summary, fix) = match own {
-        State::Healthy(_) => (
+        MemberState::Healthy(_) => (
             "the store has a quorum, but not all members".to_owned(),
             "start that member, or repair the network; if its host is lost for good, run `kubeadm remove-node NAME`",
         ),
-        _ if members.iter().any(|member| matches!(member.state, State::Healthy(_))) => (
+        _ if members.iter().any(|member| matches!(member.state, MemberState::Healthy(_))) => (
             "other members have a quorum, but this one does not".to_owned(),
             "check `journalctl -u kube-store` here, and that port 2380 is open between the control-plane nodes",
         ),
@@ -117,8 +117,10 @@ fn evaluate(members: &[Member]) -> Result<String, Unhealthy> {
             "enough members run, but none confirms a quorum".to_owned(),
             "check `journalctl -u kube-store` and the disk on each of them, and that port 2380 is open between them",
         ),
-        State::Unreachable => (too_few, "check `journalctl -u kube-store` here, and start the members that are down"),
-        State::Failing(_) => (
+        MemberState::Unreachable => {
+            (too_few, "check `journalctl -u kube-store` here, and start the members that are down")
+        }
+        MemberState::Failing(_) => (
             too_few,
             "start the other members, or repair the network: they may still have a quorum. Only if their hosts are lost \
              for good, run `kubeadm recover quorum`",
@@ -138,13 +140,13 @@ mod tests {
             is_own: index == 0,
             is_voter: letter != 'l',
             state: match letter {
-                'h' => State::Healthy(1),
-                'f' => State::Healthy(2),
-                'r' => State::Failing("no answer".to_owned()),
-                _ => State::Unreachable,
+                'h' => MemberState::Healthy(1),
+                'f' => MemberState::Healthy(2),
+                'r' => MemberState::Failing("no answer".to_owned()),
+                _ => MemberState::Unreachable,
             },
         };
-        evaluate(&Vec::from_iter(states.chars().enumerate().map(member)))
+        summarize_health(&Vec::from_iter(states.chars().enumerate().map(member)))
     }
 
     #[test]

@@ -8,13 +8,13 @@ use etcd_client::{Client, Compare, CompareOp, GetOptions, Txn, TxnOp};
 use host_setup::store_client::{self, TlsFiles, blocking};
 
 /// An empty store at the URLs of the lost one.
-pub struct Replacement {
+pub struct ReplacementStore {
     client: Client,
     prefix: String,
     marker: Marker,
 }
 
-impl Replacement {
+impl ReplacementStore {
     /// Returns `None` if the store at `urls` already serves the Leases. `in_main` is the main store's marker, and
     /// `prefix` the API server's, such as `/registry`.
     pub fn open(

@@ -12,7 +12,7 @@ use crate::members::{self, CLIENT_PORT, PEER_PORT};
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
 /// This is longer than the interval at which each control-plane host connects to its peers to check if it is fenced.
-const LISTEN_TIME: Duration = Duration::from_secs(5);
+const PEER_LISTEN_TIME: Duration = Duration::from_secs(5);
 const MAX_CALLS: usize = 128;
 
 /// The names of members by their addresses. A member that has never started has an empty name.
@@ -40,7 +40,7 @@ impl State {
         ask().unwrap_or(Self::NoQuorum(None))
     }
 
-    fn index(self) -> String {
+    fn describe_raft_index(self) -> String {
         match self {
             Self::NoQuorum(Some(index)) => format!("Raft index {index}"),
             _ => "Raft index unknown".to_owned(),
@@ -67,11 +67,11 @@ fn is_minority(are_running: &[bool]) -> bool {
 
 /// Listens on the ports of the stopped member at `own`, and returns the hosts that connect. If a running store has a
 /// member at this address, they include its other members.
-pub fn callers(own: IpAddr) -> BTreeSet<IpAddr> {
+pub fn connecting_hosts(own: IpAddr) -> BTreeSet<IpAddr> {
     let listen = |port| TcpListener::bind((own, port)).and_then(|it| it.set_nonblocking(true).map(|()| it)).ok();
     let listeners = Vec::from_iter([PEER_PORT, CLIENT_PORT].into_iter().filter_map(listen));
     if !listeners.is_empty() {
-        std::thread::sleep(LISTEN_TIME);
+        std::thread::sleep(PEER_LISTEN_TIME);
     }
     let waiting = listeners.iter().flat_map(|it| std::iter::from_fn(|| it.accept().ok()).take(MAX_CALLS));
     waiting.map(|(_, from)| from.ip()).collect()
@@ -89,16 +89,16 @@ pub fn live_members(others: &[IpAddr]) -> Option<Vec<IpAddr>> {
 
 /// Formats members as `NAME (ADDRESS), ...`.
 pub fn describe(members: &Members) -> String {
-    let all = Vec::from_iter(members.iter().map(|(ip, name)| label(*ip, name)));
+    let all = Vec::from_iter(members.iter().map(|(ip, name)| member_label(*ip, name)));
     if all.is_empty() { "none".to_owned() } else { all.join(", ") }
 }
 
-fn label(ip: IpAddr, name: &str) -> String {
+fn member_label(ip: IpAddr, name: &str) -> String {
     format!("{} ({ip})", if name.is_empty() { "an unstarted member" } else { name })
 }
 
 fn probe(members: &Members) -> Vec<(String, State)> {
-    in_parallel(members, |(ip, name)| (label(*ip, name), State::of(*ip)))
+    in_parallel(members, |(ip, name)| (member_label(*ip, name), State::of(*ip)))
 }
 
 /// Returns the members that forcing a quorum at `own` would remove: the `known` ones, and any others that `own` lists.
@@ -113,27 +113,27 @@ pub fn lost_members(own: IpAddr, mut known: Members) -> anyhow::Result<Members> 
         }
     }
     known.remove(&own);
-    may_force(state, &probe(&known)).map(|()| known)
+    check_may_force_quorum(state, &probe(&known)).map(|()| known)
 }
 
 /// Fails if any of these members answers again.
 pub fn check_still_lost(lost: &Members) -> anyhow::Result<()> {
-    may_force(State::Unreachable, &probe(lost))
+    check_may_force_quorum(State::Unreachable, &probe(lost))
 }
 
-fn may_force(own: State, others: &[(String, State)]) -> anyhow::Result<()> {
+fn check_may_force_quorum(own: State, others: &[(String, State)]) -> anyhow::Result<()> {
     ensure!(own != State::Healthy, "the store has a quorum: remove a lost member with `kubeadm remove-node NAME`");
     if let Some((name, _)) = others.iter().find(|(_, state)| *state == State::Healthy) {
         bail!("{name} has a quorum: repair this node, or run `kubeadm reset` here and join it again");
     }
     let running = others.iter().filter(|(_, state)| *state != State::Unreachable);
-    let running = Vec::from_iter(running.map(|(name, state)| format!("{name}, {}", state.index())));
+    let running = Vec::from_iter(running.map(|(name, state)| format!("{name}, {}", state.describe_raft_index())));
     ensure!(
         running.is_empty(),
         "other members still answer: {}; this member: {}. If they cannot regain a quorum, choose the node with the \
          highest index, run `systemctl stop kube-store` on the others, and run this command on the chosen one",
         running.join("; "),
-        own.index()
+        own.describe_raft_index()
     );
     Ok(())
 }
@@ -144,10 +144,10 @@ pub fn check_leave(own: IpAddr, others: impl IntoIterator<Item = IpAddr>) -> any
     let all = members::list(&mut client)?;
     let voters = all.iter().filter(|one| !one.is_learner());
     let mut voters = Members::from_iter(voters.filter_map(|one| Some((members::address(one)?, one.name().to_owned()))));
-    if voters.remove(&own).is_none() { Ok(()) } else { keeps_quorum(&probe(&voters)) }
+    if voters.remove(&own).is_none() { Ok(()) } else { check_keeps_quorum(&probe(&voters)) }
 }
 
-fn keeps_quorum(remaining: &[(String, State)]) -> anyhow::Result<()> {
+fn check_keeps_quorum(remaining: &[(String, State)]) -> anyhow::Result<()> {
     let down = Vec::from_iter(remaining.iter().filter(|(_, state)| *state != State::Healthy).map(|(name, _)| &**name));
     ensure!(
         down.len() * 2 < remaining.len(),
@@ -169,7 +169,7 @@ mod tests {
     #[test]
     fn a_quorum_is_forced_only_if_no_other_member_answers() {
         for own in [Unreachable, NoQuorum(None), NoQuorum(Some(7))] {
-            assert!(may_force(own, &named(&[Unreachable, Unreachable])).is_ok(), "{own:?}");
+            assert!(check_may_force_quorum(own, &named(&[Unreachable, Unreachable])).is_ok(), "{own:?}");
         }
         for (own, others, expected) in [
             (Healthy, &[][..], "the store has a quorum"),
@@ -178,7 +178,7 @@ mod tests {
             (NoQuorum(Some(7)), &[Unreachable, NoQuorum(Some(9))], ": cp-3, Raft index 9; this member: Raft index 7"),
             (NoQuorum(Some(7)), &[NoQuorum(None), Unreachable], ": cp-2, Raft index unknown; this"),
         ] {
-            let error = may_force(own, &named(others)).expect_err(expected).to_string();
+            let error = check_may_force_quorum(own, &named(others)).expect_err(expected).to_string();
             assert!(error.contains(expected), "{error}");
         }
     }
@@ -198,7 +198,7 @@ mod tests {
             (&[Healthy, Healthy, Unreachable], true),
             (&[Healthy, Healthy, NoQuorum(None), Unreachable], false),
         ] {
-            assert_eq!(keeps_quorum(&named(remaining)).is_ok(), expected, "{remaining:?}");
+            assert_eq!(check_keeps_quorum(&named(remaining)).is_ok(), expected, "{remaining:?}");
         }
     }
 }

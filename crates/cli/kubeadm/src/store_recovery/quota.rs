@@ -14,7 +14,7 @@ use crate::members;
 const NEARLY_FULL_PERCENT: i128 = 85;
 const PAGE_KEYS: i64 = 200;
 const MAX_PAGE_BYTES: usize = 512 << 20;
-const LARGEST: usize = 5;
+const LARGEST_PREFIX_COUNT: usize = 5;
 /// What the quota charges for each key version besides its size.
 const OVERHEAD_BYTES: usize = 256;
 
@@ -34,10 +34,10 @@ enum FreeSpace {
 
 impl Usage {
     fn of(client: &mut Client) -> anyhow::Result<Self> {
-        Ok(Self::in_status(&blocking(client.status())?))
+        Ok(Self::from_status(&blocking(client.status())?))
     }
 
-    fn in_status(status: &etcd_client::StatusResponse) -> Self {
+    fn from_status(status: &etcd_client::StatusResponse) -> Self {
         // Some releases do not report their quota.
         let quota = Some(status.db_size_quota()).filter(|quota| *quota > 0).unwrap_or(2 << 30);
         Self { used: status.raft_used_db_size(), quota }
@@ -47,7 +47,7 @@ impl Usage {
         i128::from(self.used) * 100 / i128::from(self.quota)
     }
 
-    fn room(self) -> FreeSpace {
+    fn free_space(self) -> FreeSpace {
         match self.percent() {
             ..NEARLY_FULL_PERCENT => FreeSpace::Enough,
             NEARLY_FULL_PERCENT..100 => FreeSpace::Little,
@@ -71,7 +71,7 @@ pub fn check(own: IpAddr) -> anyhow::Result<String> {
     let Ok(status) = members::connect(own).and_then(|mut client| blocking(client.status())) else {
         return Ok("skipped: the store does not answer".to_owned());
     };
-    let (usage, is_raised) = (Usage::in_status(&status), status.errors().concat().contains("NOSPACE"));
+    let (usage, is_raised) = (Usage::from_status(&status), status.errors().concat().contains("NOSPACE"));
     ensure!(!is_raised, "the NOSPACE alarm is raised, so the store refuses writes: {usage}");
     Ok(usage.to_string())
 }
@@ -105,7 +105,7 @@ impl Store {
 
     /// Discards every revision but the current one, and clears the alarm if writes fit again. Fails with a list of
     /// the largest key prefixes if the store is still nearly full.
-    pub fn make_room(&mut self) -> anyhow::Result<()> {
+    pub fn compact_and_clear_alarm(&mut self) -> anyhow::Result<()> {
         let response = blocking(self.client.get("health", None))?;
         let revision = response.header().context("the store's response has no header")?.revision();
         if let Err(error) = blocking(self.client.compact(revision, None))
@@ -114,20 +114,21 @@ impl Store {
             return Err(error.context("cannot compact the store"));
         }
         let usage = self.usage()?;
-        if usage.room() != FreeSpace::None {
-            disarm(&mut self.client)?;
+        if usage.free_space() != FreeSpace::None {
+            clear_nospace_alarms(&mut self.client)?;
         }
-        if usage.room() == FreeSpace::Enough {
+        if usage.free_space() == FreeSpace::Enough {
             return Ok(());
         }
-        let largest = self.sizes().map_or_else(|error| format!("  unknown: {error:#}\n"), largest);
+        let largest =
+            self.sizes_by_prefix().map_or_else(|error| format!("  unknown: {error:#}\n"), describe_largest_groups);
         bail!(
             "the store is still too full: {usage}. The largest prefixes are:\n{largest}Delete objects, or raise \
              --quota-backend-bytes on every control-plane node, and run this command again"
         )
     }
 
-    fn sizes(&self) -> anyhow::Result<BTreeMap<String, usize>> {
+    fn sizes_by_prefix(&self) -> anyhow::Result<BTreeMap<String, usize>> {
         let mut kv = self.client.kv_client().max_decoding_message_size(MAX_PAGE_BYTES);
         let (mut sizes, mut start) = (BTreeMap::new(), vec![0]);
         loop {
@@ -135,7 +136,7 @@ impl Store {
             let Some(last) = page.kvs().last() else { return Ok(sizes) };
             for one in page.kvs() {
                 let size = one.key().len() + one.value().len() + OVERHEAD_BYTES;
-                *sizes.entry(group(&String::from_utf8_lossy(one.key())).to_owned()).or_default() += size;
+                *sizes.entry(key_group(&String::from_utf8_lossy(one.key())).to_owned()).or_default() += size;
             }
             start = [last.key(), &[0]].concat();
         }
@@ -143,22 +144,22 @@ impl Store {
 }
 
 /// Returns the resource and namespace of an object's key. The object history counts as one group.
-fn group(key: &str) -> &str {
+fn key_group(key: &str) -> &str {
     match key.split_once(".history/") {
         Some((prefix, _)) if prefix.rfind('/') == Some(0) => &key[..prefix.len() + ".history".len()],
         _ => key.rsplit_once('/').map_or(key, |(directory, _)| directory),
     }
 }
 
-fn largest(sizes: BTreeMap<String, usize>) -> String {
+fn describe_largest_groups(sizes: BTreeMap<String, usize>) -> String {
     let mut all = Vec::from_iter(sizes);
     all.sort_by_key(|(_, bytes)| std::cmp::Reverse(*bytes));
     let line = |(group, bytes): (String, usize)| format!("{:>12}  {}\n", mebibytes(bytes as f64), group.escape_debug());
-    all.into_iter().take(LARGEST).map(line).collect()
+    all.into_iter().take(LARGEST_PREFIX_COUNT).map(line).collect()
 }
 
 /// Clears every NOSPACE alarm, including those of members that have been removed since.
-pub(super) fn disarm(client: &mut Client) -> anyhow::Result<()> {
+pub(super) fn clear_nospace_alarms(client: &mut Client) -> anyhow::Result<()> {
     let raised = blocking(client.alarm(AlarmAction::Get, AlarmType::Nospace, None))?;
     for alarm in raised.alarms().iter().filter(|one| one.alarm() == AlarmType::Nospace) {
         let mut options = AlarmOptions::new();
@@ -182,7 +183,7 @@ mod tests {
             (5000, 1000, FreeSpace::None),
             (i64::MAX / 2, i64::MAX, FreeSpace::Enough),
         ] {
-            assert_eq!(Usage { used, quota }.room(), expected, "{used} of {quota}");
+            assert_eq!(Usage { used, quota }.free_space(), expected, "{used} of {quota}");
         }
     }
 
@@ -195,13 +196,13 @@ mod tests {
             ("/registry.history/configmaps/default/a/1", "/registry.history"),
             ("compact_rev_key", "compact_rev_key"),
         ] {
-            assert_eq!(group(key), expected);
+            assert_eq!(key_group(key), expected);
         }
     }
 
     #[test]
     fn the_largest_groups_come_first() {
-        let listed = largest((1..=7_usize).map(|n| (format!("/{n}"), n << 20)).collect());
+        let listed = describe_largest_groups((1..=7_usize).map(|n| (format!("/{n}"), n << 20)).collect());
         assert!(listed.starts_with("     7.0 MiB  /7\n") && listed.ends_with("3.0 MiB  /3\n"), "{listed}");
     }
 }

@@ -24,13 +24,13 @@ use super::quorum::Members;
 use super::{fence, quorum, quota};
 use crate::members::{self, PEER_PORT, tls_file};
 
-const WORK: &str = "recovery";
+const WORK_DIR: &str = "recovery";
 /// The transient unit that runs the copy.
 const UNIT: &str = "kube-store-recovery";
 
 /// Whether a rebuild has set the previous data aside, and has not finished.
 pub fn is_unfinished(data_dir: &Path) -> bool {
-    data_dir.join(WORK).join("old").exists()
+    data_dir.join(WORK_DIR).join("old").exists()
 }
 
 /// Exclusive access to a data directory for a rebuild.
@@ -48,53 +48,53 @@ impl Rebuild {
         Ok(Self { data_dir: data_dir.to_owned(), program: program.to_owned(), _lock: lock })
     }
 
-    fn work(&self, name: &str) -> PathBuf {
-        self.data_dir.join(WORK).join(name)
+    fn work_path(&self, name: &str) -> PathBuf {
+        self.data_dir.join(WORK_DIR).join(name)
     }
 
     /// Passes a snapshot of the stopped member to `save`. It has every entry of the member's log, committed or not.
-    pub fn export(&self, save: impl FnOnce(&Path) -> anyhow::Result<()>) -> anyhow::Result<()> {
-        let exported = self.with_copy(|client| self.snapshot(client).and_then(|snapshot| save(&snapshot)));
+    pub fn export_snapshot(&self, save: impl FnOnce(&Path) -> anyhow::Result<()>) -> anyhow::Result<()> {
+        let exported = self.with_running_copy(|client| self.snapshot(client).and_then(|snapshot| save(&snapshot)));
         if is_unfinished(&self.data_dir) { exported } else { exported.and(self.clean_up()) }
     }
 
     /// Like [`Self::export_snapshot`], but leaves [`Self::prepare_new_store`] a snapshot that fences `epoch`'s members.
-    pub fn export_superseding(
+    pub fn export_with_fencing_key(
         &self,
         epoch: &str,
         save: impl FnOnce(&Path) -> anyhow::Result<()>,
     ) -> anyhow::Result<()> {
-        self.with_copy(|client| {
+        self.with_running_copy(|client| {
             // Save without the fencing key: if this run is abandoned, a restore must not fence a running cluster.
             save(&self.snapshot(client)?)?;
-            quota::disarm(client)?;
-            blocking(client.put(fence::key(epoch), "see kubeadm recover quorum", None))?;
+            quota::clear_nospace_alarms(client)?;
+            blocking(client.put(fence::epoch_key(epoch), "see kubeadm recover quorum", None))?;
             self.snapshot(client).map(drop)
         })
     }
 
     /// Creates the new store beside the old one, `bump` revisions later. Fails if a `lost` member answers again.
-    pub fn prepare(&self, name: &str, own: IpAddr, bump: i64, lost: &Members) -> anyhow::Result<()> {
+    pub fn prepare_new_store(&self, name: &str, own: IpAddr, bump: i64, lost: &Members) -> anyhow::Result<()> {
         let peer = format!("https://{}", SocketAddr::new(own, PEER_PORT));
         let args = [
             format!("--name={name}"),
-            format!("--data-dir={}", self.work("new").display()),
+            format!("--data-dir={}", self.work_path("new").display()),
             format!("--initial-advertise-peer-urls={peer}"),
             format!("--initial-cluster={name}={peer}"),
             "restore".to_owned(),
-            self.work("snapshot.db").display().to_string(),
+            self.work_path("snapshot.db").display().to_string(),
             format!("--bump-revision={bump}"),
             "--mark-compacted".to_owned(),
         ];
         system::run(&self.program, &args)?;
-        files::remove(self.work("snapshot.db"))?;
-        files::write(&self.work("lost"), &Vec::from_iter(lost.values().cloned()).join("\n"), PRIVATE)?;
+        files::remove(self.work_path("snapshot.db"))?;
+        files::write(&self.work_path("lost"), &Vec::from_iter(lost.values().cloned()).join("\n"), PRIVATE)?;
         quorum::check_still_lost(lost)
     }
 
     /// Moves the prepared store into place, unless an earlier run has. Returns the names of the removed members.
-    pub fn swap(&self) -> anyhow::Result<Vec<String>> {
-        let (current, new, old) = (self.data_dir.join("member"), self.work("new/member"), self.work("old"));
+    pub fn swap_data_dirs(&self) -> anyhow::Result<Vec<String>> {
+        let (current, new, old) = (self.data_dir.join("member"), self.work_path("new/member"), self.work_path("old"));
         if !old.exists() {
             ensure!(new.exists(), "{} is missing", new.display());
             rename(&current, &old)?;
@@ -104,28 +104,28 @@ impl Rebuild {
             files::remove(&current)?;
             rename(&new, &current)?;
         }
-        Ok(files::read(&self.work("lost"))?.unwrap_or_default().split_whitespace().map(str::to_owned).collect())
+        Ok(files::read(&self.work_path("lost"))?.unwrap_or_default().split_whitespace().map(str::to_owned).collect())
     }
 
     /// Deletes the work directory, including the previous data after a swap.
     pub fn clean_up(&self) -> anyhow::Result<()> {
-        files::remove(self.data_dir.join(WORK))
+        files::remove(self.data_dir.join(WORK_DIR))
     }
 
     fn snapshot(&self, client: &mut Client) -> anyhow::Result<PathBuf> {
-        let path = self.work("snapshot.db");
+        let path = self.work_path("snapshot.db");
         store_client::save_snapshot(client, &path).map(|()| path)
     }
 
     /// Runs a copy of the member alone, on loopback ports.
-    fn with_copy(&self, work: impl FnOnce(&mut Client) -> anyhow::Result<()>) -> anyhow::Result<()> {
-        let (source, copy) = (self.data_dir.join("member"), self.work("copy"));
+    fn with_running_copy(&self, work: impl FnOnce(&mut Client) -> anyhow::Result<()>) -> anyhow::Result<()> {
+        let (source, copy) = (self.data_dir.join("member"), self.work_path("copy"));
         ensure!(!is_unfinished(&self.data_dir), "`kubeadm recover quorum` was interrupted on this node");
         ensure!(source.exists(), "{} does not exist: use another node, or restore a backup", source.display());
         // A run that was killed has left the unit running. Usually it does not exist, which is an error.
         let _ = system::systemctl("stop", &[UNIT]);
         self.clean_up()?;
-        files::private_dir(&self.data_dir.join(WORK))?;
+        files::private_dir(&self.data_dir.join(WORK_DIR))?;
         files::private_dir(&copy)?;
         system::run("cp", &[Path::new("-a"), source.as_path(), copy.as_path()])?;
         let outcome = self.start(&copy).and_then(|mut client| work(&mut client));
@@ -180,7 +180,7 @@ mod tests {
             files::write(&dir.path().join(path).join("data"), data, PRIVATE)?;
         }
         let rebuild = Rebuild::open(dir.path(), "unused")?;
-        files::write(&rebuild.work("lost"), "b\n\nc", PRIVATE)?;
+        files::write(&rebuild.work_path("lost"), "b\n\nc", PRIVATE)?;
         Ok((dir, rebuild))
     }
 
@@ -195,9 +195,12 @@ mod tests {
         ] {
             let (dir, rebuild) = open(stores)?;
             assert_eq!(is_unfinished(dir.path()), was_begun, "{stores:?}");
-            assert_eq!(rebuild.swap()?, ["b", "c"]);
-            assert_eq!(files::text(rebuild.work("old/data"))?, "old", "{stores:?}");
-            assert!(rebuild.export(|_| Ok(())).is_err() && is_unfinished(dir.path()), "an export keeps the old data");
+            assert_eq!(rebuild.swap_data_dirs()?, ["b", "c"]);
+            assert_eq!(files::text(rebuild.work_path("old/data"))?, "old", "{stores:?}");
+            assert!(
+                rebuild.export_snapshot(|_| Ok(())).is_err() && is_unfinished(dir.path()),
+                "an export keeps the old data"
+            );
             rebuild.clean_up()?;
             assert_eq!(files::text(dir.path().join("member/data"))?, "new", "{stores:?}");
             assert!(!is_unfinished(dir.path()));
@@ -208,7 +211,7 @@ mod tests {
     #[test]
     fn data_stays_in_place_without_a_prepared_store_or_the_lock() -> anyhow::Result<()> {
         let (dir, rebuild) = open(&[("member", "old")])?;
-        assert!(rebuild.swap().is_err() && Rebuild::open(dir.path(), "unused").is_err());
+        assert!(rebuild.swap_data_dirs().is_err() && Rebuild::open(dir.path(), "unused").is_err());
         assert_eq!(files::text(dir.path().join("member/data"))?, "old");
         Ok(())
     }

@@ -17,7 +17,7 @@ enum Kind {
 
 struct Host {
     kind: Kind,
-    policy: Policy,
+    policy: OwnershipPolicy,
     /// Hosts hear each other if this is equal.
     segment: u8,
     has_ingress: bool,
@@ -37,7 +37,7 @@ impl Lan {
     fn new(count: usize) -> Self {
         let host = |_| Host {
             kind: Kind::Current,
-            policy: Policy::new(),
+            policy: OwnershipPolicy::new(),
             segment: 0,
             has_ingress: true,
             holds: false,
@@ -61,20 +61,20 @@ impl Lan {
         let near = self.reachable(at);
         let any = |test: fn(&Host) -> bool| near.iter().any(|other| test(&self.hosts[*other]));
         let ingress = match self.hosts[at].has_ingress {
-            true if any(|host| host.holds && !host.has_ingress) => Ingress::UpButHolderDown,
-            true => Ingress::Up,
-            false if any(|host| host.has_ingress) => Ingress::DownButPeerUp,
-            false => Ingress::Down,
+            true if any(|host| host.holds && !host.has_ingress) => IngressHealth::UpButHolderDown,
+            true => IngressHealth::Up,
+            false if any(|host| host.has_ingress) => IngressHealth::DownButPeerUp,
+            false => IngressHealth::Down,
         };
         let (is_held, is_leader, peers) = (any(|host| host.holds), self.leader == Some(at), self.hosts.len() - 1);
         let host = &mut self.hosts[at];
         let received = std::mem::replace(&mut host.received, Received::Nothing);
-        let actions = host.policy.tick(Input { is_leader, received, ingress, peers, rank: at });
+        let actions = host.policy.tick(TickInput { is_leader, received, ingress, peers, rank: at });
         let actions = match host.kind {
             Kind::Current => actions,
             Kind::LeaseOnly if is_leader => actions,
-            Kind::Stuck => Actions { has_address: true, ..Actions::default() },
-            Kind::LeaseOnly | Kind::Off => Actions::default(),
+            Kind::Stuck => TickActions { has_address: true, ..TickActions::default() },
+            Kind::LeaseOnly | Kind::Off => TickActions::default(),
         };
         host.holds = actions.has_address;
         if actions.probe_address && is_held {
@@ -89,7 +89,7 @@ impl Lan {
 
     /// Returns the holders after that many seconds.
     fn after(&mut self, seconds: u32) -> Vec<usize> {
-        for _ in 0..seconds * SECOND {
+        for _ in 0..seconds * TICKS_PER_SECOND {
             (0..self.hosts.len()).for_each(|at| self.step(at));
         }
         self.holders()
@@ -195,7 +195,7 @@ fn standbys_do_not_probe_or_preempt_a_leader() {
     let mut lan = Lan::new(3);
     lan.hosts[0].has_ingress = false;
     lan.stays_on(0);
-    assert!(lan.hosts[1].policy.since_probe >= 60 * SECOND);
+    assert!(lan.hosts[1].policy.since_probe >= 60 * TICKS_PER_SECOND);
 }
 
 #[test]
@@ -210,7 +210,7 @@ fn any_sequence_of_faults_ends_with_one_holder() {
                 1 => lan.hosts[at].has_ingress = rng.random(),
                 2 => {
                     let kind = [Kind::Current, Kind::Off][rng.random_range(0..2)];
-                    (lan.hosts[at].kind, lan.hosts[at].policy) = (kind, Policy::new());
+                    (lan.hosts[at].kind, lan.hosts[at].policy) = (kind, OwnershipPolicy::new());
                 }
                 _ => lan.leader = rng.random::<bool>().then_some(at),
             }

@@ -60,7 +60,7 @@ impl Flags {
         self.history.then_some(self.rounds)
     }
 
-    pub(crate) fn window(&self) -> Duration {
+    pub(crate) fn round_duration(&self) -> Duration {
         Duration::from_secs_f64(self.seconds)
     }
 
@@ -76,7 +76,7 @@ impl Flags {
         ensure!((0.1..=600.0).contains(&self.seconds), "--seconds must be between 0.1 and 600");
         let chart_is_svg = self.chart.as_ref().is_none_or(|file| file.extension().is_some_and(|e| e == "svg"));
         ensure!(chart_is_svg, "--chart must name a file that ends in .svg");
-        self.kinds = requests::named(&self.only)?;
+        self.kinds = requests::benchmarks_named(&self.only)?;
         self.watchers.retain(|count| *count > 0);
         Ok(self)
     }

@@ -8,7 +8,7 @@ use super::server::Server;
 use crate::process::Usage;
 
 /// Counters at one moment.
-pub struct Counters {
+pub struct UsageCounters {
     at: Instant,
     /// The CPU time of the server, the store and the clients together.
     cpu_seconds: f64,
@@ -25,14 +25,14 @@ pub struct Utilization {
     writes_per_sync: f64,
 }
 
-impl Counters {
+impl UsageCounters {
     pub async fn read(server: &Server) -> Result<Self> {
         let metrics = server.read_store_metrics().await?;
         let metric = |name: &str| {
             let value = metrics.lines().find_map(|line| line.strip_prefix(name)?.trim().parse().ok());
             value.with_context(|| format!("the store has no metric {name}"))
         };
-        let usage = server.usage()?.plus(server.store_usage()?).plus(Usage::of(std::process::id())?);
+        let usage = server.usage()?.combined_with(server.store_usage()?).combined_with(Usage::of(std::process::id())?);
         Ok(Self {
             at: Instant::now(),
             cpu_seconds: usage.cpu.as_secs_f64(),

@@ -21,7 +21,7 @@ use tokio::time::Instant;
 
 use self::connection::Connection;
 use self::flags::Flags;
-use self::limits::Counters;
+use self::limits::UsageCounters;
 use self::pods::Pods;
 use self::report::{Memory, Row};
 use self::server::Server;
@@ -67,8 +67,8 @@ async fn measure_all(flags: &Flags) -> Result<()> {
 async fn measure(flags: &Flags, binary: &Path, objects: usize, progress: &Progress) -> Result<(Vec<Row>, Memory)> {
     let started = Box::pin(Bench::start(flags, binary, objects, progress)).await;
     let mut bench = started.with_context(|| format!("cannot bring up {} with {objects} pods", binary.display()))?;
-    Box::pin(bench.requests()).await?;
-    Box::pin(bench.fan_outs()).await?;
+    Box::pin(bench.measure_requests()).await?;
+    Box::pin(bench.measure_fan_outs()).await?;
     Ok((bench.rows, bench.memory))
 }
 
@@ -96,7 +96,7 @@ impl<'a> Bench<'a> {
         Ok(Bench { flags, progress, server, pods, rows: Vec::new(), memory })
     }
 
-    async fn requests(&mut self) -> Result<()> {
+    async fn measure_requests(&mut self) -> Result<()> {
         let flags = self.flags;
         for kind in &flags.kinds {
             for &count in &flags.clients {
@@ -104,10 +104,10 @@ impl<'a> Bench<'a> {
                 let clients = requests::clients(kind, &self.pods, &connections, count).await?;
                 self.server.reset_peak_memory()?;
                 let before = self.server.usage()?.memory_bytes;
-                let counters = Counters::read(&self.server).await?;
+                let counters = UsageCounters::read(&self.server).await?;
                 self.row(kind.name, "1/s", count, clients).await?;
                 if let Some(row) = self.rows.last_mut().filter(|_| kind.writes) {
-                    row.limits = Some(Counters::read(&self.server).await?.since(&counters));
+                    row.limits = Some(UsageCounters::read(&self.server).await?.since(&counters));
                 }
                 if kind.lists_all {
                     let rise = self.server.usage()?.peak_memory_bytes.saturating_sub(before);
@@ -119,13 +119,13 @@ impl<'a> Bench<'a> {
         Ok(())
     }
 
-    async fn fan_outs(&mut self) -> Result<()> {
+    async fn measure_fan_outs(&mut self) -> Result<()> {
         let flags = self.flags;
         for (name, watched) in watchers::ROWS {
             for &count in &flags.watchers {
                 let connections = self.server.connections(count).await?;
                 let before = self.server.usage()?.memory_bytes;
-                let clients = watchers::open(watched, &self.pods, &connections, count).await?;
+                let clients = watchers::open_watchers(watched, &self.pods, &connections, count).await?;
                 // Keep the maximum, because new watchers may reuse memory that earlier ones freed.
                 let each = self.server.usage()?.memory_bytes.saturating_sub(before) / u64::try_from(count)?;
                 self.memory.watcher = self.memory.watcher.max(each);
@@ -140,14 +140,14 @@ impl<'a> Bench<'a> {
         let usage = || Ok((self.server.usage()?, Usage::of(std::process::id())?));
         // Writes never count as slow: concurrent ones share WAL syncs, so many take no longer than one.
         let writes = self.flags.kinds.iter().any(|kind| kind.name == name && kind.writes);
-        let measured = if !writes && is_slow(&mut clients, self.flags.window()).await? {
-            load::once(&mut clients, usage).await
+        let measured = if !writes && is_slow(&mut clients, self.flags.round_duration()).await? {
+            load::run_single_requests(&mut clients, usage).await
         } else {
-            load::run(&mut clients, self.flags.window(), usage).await
+            load::run(&mut clients, self.flags.round_duration(), usage).await
         };
         let round = measured.with_context(|| format!("{name} by {count} clients"))?;
         let row = Row { name, unit, clients: count, objects: self.memory.objects, round, peer: None, limits: None };
-        self.progress.println(&row.line());
+        self.progress.println(&row.table_line());
         self.progress.round_done();
         self.rows.push(row);
         Ok(())

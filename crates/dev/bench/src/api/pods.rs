@@ -11,7 +11,7 @@ use super::connection_for;
 /// The number of clients that create the pods concurrently.
 pub const WRITERS: usize = 128;
 pub const NAMESPACES: usize = 10;
-const APPS: usize = 100;
+const APP_LABEL_VALUES: usize = 100;
 
 #[derive(Debug, Clone, Copy)]
 pub struct Pods {
@@ -24,7 +24,7 @@ pub fn namespace(n: usize) -> String {
 
 /// Returns a typical replica, with the fields that its controller and its author would set.
 pub fn manifest(name: &str, n: usize) -> Value {
-    let app = format!("app-{}", n % APPS);
+    let app = format!("app-{}", n % APP_LABEL_VALUES);
     let probe = json!({"httpGet": {"path": "/healthz", "port": 8080}, "periodSeconds": 10});
     json!({
         "apiVersion": "v1", "kind": "Pod",

@@ -37,7 +37,7 @@ impl Row {
         Some((peer, ratio(unit, self.value(), peer)))
     }
 
-    pub fn line(&self) -> String {
+    pub fn table_line(&self) -> String {
         let Round { p50_ms, p99_ms, server_cpu_us, client_share, .. } = &self.round;
         format!(
             "{:<15} {:>7} pods {:>6} clients {:>10.1} {:<3}  p50 {p50_ms:>8.2} ms  p99 {p99_ms:>8.2} ms  server {server_cpu_us:>9.0} µs  \
@@ -84,7 +84,7 @@ impl Memory {
         self.full.saturating_sub(self.empty) / u64::try_from(self.objects.max(1)).expect("usize fits u64")
     }
 
-    fn line(&self) -> String {
+    fn table_line(&self) -> String {
         let mib = |bytes: u64| bytes >> 20;
         let rises: Vec<_> =
             self.listing.iter().map(|(clients, rise)| format!("by {clients} +{} MiB", mib(*rise))).collect();
@@ -111,7 +111,7 @@ impl Memory {
 }
 
 pub fn table(rows: &[Row], memory: &[Memory]) -> String {
-    let lines = rows.iter().map(Row::line).chain(memory.iter().map(Memory::line));
+    let lines = rows.iter().map(Row::table_line).chain(memory.iter().map(Memory::table_line));
     lines.collect::<Vec<_>>().join("\n")
 }
 
@@ -139,6 +139,6 @@ pub fn markdown(rows: &[Row], memory: &[Memory], chart: &Path) -> String {
         );
     }
     page.push('\n');
-    memory.iter().for_each(|memory| page += &format!("- {}\n", memory.line()));
+    memory.iter().for_each(|memory| page += &format!("- {}\n", memory.table_line()));
     page
 }

@@ -14,7 +14,7 @@ pub const PROTOBUF: &str = "application/vnd.kubernetes.protobuf";
 pub const TABLE: &str = "application/json;as=Table;v=v1;g=meta.k8s.io";
 const MERGE_PATCH: &str = "application/merge-patch+json";
 /// The distance between the clients' first pods, so that they seldom use the same one.
-const STRIDE: usize = 7919;
+const CLIENT_POD_STRIDE: usize = 7919;
 /// The placeholder that each update replaces with a counter of the same length.
 const PLACEHOLDER: &str = "0000000000";
 
@@ -26,8 +26,8 @@ struct RequestId {
 }
 
 impl RequestId {
-    fn pod(self) -> usize {
-        self.client * STRIDE + self.count
+    fn pod_index(self) -> usize {
+        self.client * CLIENT_POD_STRIDE + self.count
     }
 }
 
@@ -57,7 +57,7 @@ impl std::fmt::Debug for Kind {
     }
 }
 
-const fn list(name: &'static str, accept: &'static str) -> Kind {
+const fn list_benchmark(name: &'static str, accept: &'static str) -> Kind {
     Kind {
         name,
         lists_all: true,
@@ -66,46 +66,46 @@ const fn list(name: &'static str, accept: &'static str) -> Kind {
     }
 }
 
-const fn partial_list(name: &'static str, path: fn() -> String) -> Kind {
+const fn partial_list_benchmark(name: &'static str, path: fn() -> String) -> Kind {
     Kind { name, lists_all: false, writes: false, source: RequestSource::Same { path, accept: JSON } }
 }
 
-const fn one(name: &'static str, source: RequestSource) -> Kind {
+const fn single_object_benchmark(name: &'static str, source: RequestSource) -> Kind {
     Kind { name, lists_all: false, writes: false, source }
 }
 
-const fn write(name: &'static str, source: RequestSource) -> Kind {
-    Kind { writes: true, ..one(name, source) }
+const fn write_benchmark(name: &'static str, source: RequestSource) -> Kind {
+    Kind { writes: true, ..single_object_benchmark(name, source) }
 }
 
 /// The benchmarks that create objects come last, because the new objects would change the list benchmarks.
-pub const KINDS: &[Kind] = &[
-    list("list", JSON),
-    list("list-protobuf", PROTOBUF),
-    list("list-table", TABLE),
-    partial_list("list-namespace", || pods::namespace(0) + "/pods"),
-    partial_list("list-label", || "/api/v1/pods?labelSelector=app%3Dapp-7".to_owned()),
-    one("get", RequestSource::Each(|pods, id| ApiRequest::get(pods.path(id.pod())))),
-    write("patch", RequestSource::Each(patch)),
-    write("update", RequestSource::Update),
-    write("create", RequestSource::Each(create)),
-    write("create-empty", RequestSource::Each(create_empty)),
+pub const BENCHMARKS: &[Kind] = &[
+    list_benchmark("list", JSON),
+    list_benchmark("list-protobuf", PROTOBUF),
+    list_benchmark("list-table", TABLE),
+    partial_list_benchmark("list-namespace", || pods::namespace(0) + "/pods"),
+    partial_list_benchmark("list-label", || "/api/v1/pods?labelSelector=app%3Dapp-7".to_owned()),
+    single_object_benchmark("get", RequestSource::Each(|pods, id| ApiRequest::get(pods.path(id.pod_index())))),
+    write_benchmark("patch", RequestSource::Each(patch)),
+    write_benchmark("update", RequestSource::Update),
+    write_benchmark("create", RequestSource::Each(create)),
+    write_benchmark("create-empty", RequestSource::Each(create_empty)),
 ];
 
 /// Returns the rows with these names, or all if there are none.
-pub fn named(names: &[String]) -> Result<Vec<&'static Kind>> {
+pub fn benchmarks_named(names: &[String]) -> Result<Vec<&'static Kind>> {
     if names.is_empty() {
-        return Ok(KINDS.iter().collect());
+        return Ok(BENCHMARKS.iter().collect());
     }
-    let known = || KINDS.iter().map(|kind| kind.name).collect::<Vec<_>>().join(", ");
-    let find = |name: &String| KINDS.iter().find(|kind| kind.name == name);
+    let known = || BENCHMARKS.iter().map(|kind| kind.name).collect::<Vec<_>>().join(", ");
+    let find = |name: &String| BENCHMARKS.iter().find(|kind| kind.name == name);
     names.iter().map(|name| find(name).with_context(|| format!("{name} is not one of {}", known()))).collect()
 }
 
 fn patch(pods: &Pods, id: RequestId) -> ApiRequest {
     // The value is random, because repeating an earlier row's value would be a no-op without a write.
     let body = format!(r#"{{"metadata":{{"annotations":{{"example.com/turn":"{}"}}}}}}"#, rand::random::<u32>());
-    ApiRequest { content_type: MERGE_PATCH, ..ApiRequest::json(Method::PATCH, pods.path(id.pod()), body) }
+    ApiRequest { content_type: MERGE_PATCH, ..ApiRequest::json(Method::PATCH, pods.path(id.pod_index()), body) }
 }
 
 fn create(_: &Pods, id: RequestId) -> ApiRequest {
@@ -180,8 +180,11 @@ mod tests {
 
     #[test]
     fn rows_are_found_by_name() {
-        assert_eq!(named(&[]).expect("all").len(), KINDS.len());
-        assert_eq!(named(&["get".to_owned()]).expect("known")[0].name, "get");
-        assert!(named(&["got".to_owned()]).is_err_and(|error| error.to_string().contains("got is not one of list,")));
+        assert_eq!(benchmarks_named(&[]).expect("all").len(), BENCHMARKS.len());
+        assert_eq!(benchmarks_named(&["get".to_owned()]).expect("known")[0].name, "get");
+        assert!(
+            benchmarks_named(&["got".to_owned()])
+                .is_err_and(|error| error.to_string().contains("got is not one of list,"))
+        );
     }
 }

@@ -9,7 +9,7 @@ use std::time::Duration;
 use anyhow::{Context, Result};
 use futures::{StreamExt, TryStreamExt, stream};
 use jiff::Timestamp;
-use pki::{Authority, Leaf, Pair};
+use pki::{Authority, CertAndKey, Leaf};
 use rustls::ClientConfig;
 use rustls_pki_types::pem::PemObject;
 use rustls_pki_types::{CertificateDer, PrivateKeyDer};
@@ -34,12 +34,12 @@ pub struct Server {
     process: Process,
     store: Process,
     store_address: SocketAddr,
-    pub ca: Pair,
+    pub ca: CertAndKey,
     /// Declared last, so that it is removed after the processes have exited.
     dir: tempfile::TempDir,
 }
 
-pub(crate) fn tls_with_identity(ca: &Pair, own: &Pair) -> Result<ClientConfig> {
+pub(crate) fn tls_with_identity(ca: &CertAndKey, own: &CertAndKey) -> Result<ClientConfig> {
     client_config(
         CertificateDer::from_pem_slice(ca.cert_pem.as_bytes())?,
         CertificateDer::from_pem_slice(own.cert_pem.as_bytes())?,
@@ -63,25 +63,26 @@ impl Server {
         let dir = tempfile::Builder::new().prefix("api-bench.").tempdir_in(parent)?;
         let ports = free_ports(3)?;
         let [address, client, peer] = ports[..] else { anyhow::bail!("three ports were asked for") };
-        let mut command = store(with_slow_sync(&bin.join("kube-store"), sync_delay_ms), dir.path(), client, peer);
+        let mut command =
+            store_command(with_slow_sync(&bin.join("kube-store"), sync_delay_ms), dir.path(), client, peer);
         command.args(["--quota-backend-bytes", &(8_u64 << 30).to_string()]);
         let store = Process::start(command, &dir.path().join("store.log"))?;
-        let files = Files(dir.path());
+        let files = CertificateDir(dir.path());
         let ca = Authority::create("kubernetes", Timestamp::now())?;
         let authority = Authority::load(&ca)?;
         let mut command = Command::new(binary);
         // 128 lists of 100,000 pods at once take minutes.
         command.arg("--request-timeout=10m");
-        command.args(flags(&files, &ca, &authority, address, client)?).args(extra);
+        command.args(api_server_flags(&files, &ca, &authority, address, client)?).args(extra);
         let process = Process::start(command, &dir.path().join("apiserver.log"))?;
         let admin = authority.issue(&Leaf::client("admin", Some("system:masters")), Timestamp::now())?;
         let tls = tls_with_identity(&ca, &admin)?;
         let mut server = Server { address, tls: Arc::new(tls), process, store, store_address: client, ca, dir };
-        server.wait().await?;
+        server.wait_until_ready().await?;
         Ok(server)
     }
 
-    async fn wait(&mut self) -> Result<()> {
+    async fn wait_until_ready(&mut self) -> Result<()> {
         let deadline = Instant::now() + START_DEADLINE;
         while let Err(error) = self.is_ready().await {
             self.process.check_running().context("kube-apiserver")?;
@@ -106,7 +107,7 @@ impl Server {
     }
 
     /// Returns the address, and a TLS configuration for HTTP/1.1 that does a full handshake each time.
-    pub fn unauthenticated_target(&self, identity: Option<Pair>) -> Result<(SocketAddr, Arc<ClientConfig>)> {
+    pub fn unauthenticated_target(&self, identity: Option<CertAndKey>) -> Result<(SocketAddr, Arc<ClientConfig>)> {
         let mut tls = match identity {
             Some(identity) => tls_with_identity(&self.ca, &identity)?,
             None => daemon::tls::client_config(&self.dir.path().join("ca.crt"), None)?,
@@ -140,7 +141,7 @@ impl Server {
         let identity = Authority::load(&self.ca)?.issue(&leaf, Timestamp::now())?;
         let server = format!("https://{}", self.address);
         let config = pki::kubeconfig::render("bench", &server, &self.ca.cert_pem, &name, &identity);
-        let path = Files(self.dir.path()).write(&format!("{name}.conf"), &config)?;
+        let path = CertificateDir(self.dir.path()).write(&format!("{name}.conf"), &config)?;
         let mut command = Command::new(binary);
         command.arg("--kubeconfig").arg(path).args(flags);
         Process::start(command, &self.dir.path().join(format!("{name}.log")))
@@ -167,7 +168,7 @@ fn with_slow_sync(binary: &Path, sync_delay_ms: u8) -> Command {
     command
 }
 
-pub(crate) fn store(mut command: Command, dir: &Path, client: SocketAddr, peer: SocketAddr) -> Command {
+pub(crate) fn store_command(mut command: Command, dir: &Path, client: SocketAddr, peer: SocketAddr) -> Command {
     let (client, peer) = (format!("http://{client}"), format!("http://{peer}"));
     command.arg("--data-dir").arg(dir.join("store"));
     command.args(["--listen-client-urls", &client, "--advertise-client-urls", &client]);
@@ -177,9 +178,9 @@ pub(crate) fn store(mut command: Command, dir: &Path, client: SocketAddr, peer: 
 }
 
 /// The directory for keys and certificates.
-pub(crate) struct Files<'a>(pub &'a Path);
+pub(crate) struct CertificateDir<'a>(pub &'a Path);
 
-impl Files<'_> {
+impl CertificateDir<'_> {
     pub fn write(&self, name: &str, text: &str) -> Result<PathBuf> {
         let path = self.0.join(name);
         std::fs::write(&path, text).with_context(|| format!("cannot write {}", path.display()))?;
@@ -187,16 +188,16 @@ impl Files<'_> {
     }
 
     /// Writes a certificate and its key, and returns the flags that name them.
-    fn pair(&self, name: &str, flags: [&str; 2], pair: &Pair) -> Result<[String; 2]> {
+    fn write_key_pair(&self, name: &str, flags: [&str; 2], pair: &CertAndKey) -> Result<[String; 2]> {
         let cert = self.write(&format!("{name}.crt"), &pair.cert_pem)?;
         let key = self.write(&format!("{name}.key"), &pair.key_pem)?;
         Ok([format!("{}={}", flags[0], cert.display()), format!("{}={}", flags[1], key.display())])
     }
 }
 
-pub(crate) fn flags(
-    files: &Files<'_>,
-    ca: &Pair,
+pub(crate) fn api_server_flags(
+    files: &CertificateDir<'_>,
+    ca: &CertAndKey,
     authority: &Authority,
     address: SocketAddr,
     store: SocketAddr,
@@ -220,8 +221,12 @@ pub(crate) fn flags(
         file("--service-account-signing-key-file", "sa.key", &private)?,
     ];
     let serving = authority.issue(&serving, now)?;
-    flags.extend(files.pair("apiserver", ["--tls-cert-file", "--tls-private-key-file"], &serving)?);
+    flags.extend(files.write_key_pair("apiserver", ["--tls-cert-file", "--tls-private-key-file"], &serving)?);
     let kubelet = authority.issue(&kubelet, now)?;
-    flags.extend(files.pair("kubelet", ["--kubelet-client-certificate", "--kubelet-client-key"], &kubelet)?);
+    flags.extend(files.write_key_pair(
+        "kubelet",
+        ["--kubelet-client-certificate", "--kubelet-client-key"],
+        &kubelet,
+    )?);
     Ok(flags)
 }

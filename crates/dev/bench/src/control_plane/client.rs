@@ -14,7 +14,7 @@ use tokio::sync::Mutex;
 
 use crate::api::connection::{ApiRequest, Connection};
 
-/// Number of concurrent requests in [`Client::send_concurrently`].
+/// Number of concurrent requests in [`Client::send_all`].
 pub const WRITERS: usize = 64;
 const WRITERS_PER_CONNECTION: usize = 16;
 
@@ -22,7 +22,7 @@ pub struct Client {
     address: SocketAddr,
     tls: Arc<ClientConfig>,
     current: Mutex<Option<Connection>>,
-    /// The latency in ms of each request of [`Self::send_concurrently`] since the last [`Self::take_latencies`].
+    /// The latency in ms of each request of [`Self::send_all`] since the last [`Self::take_latencies`].
     latencies: Mutex<Vec<f64>>,
 }
 
@@ -66,7 +66,7 @@ impl Client {
         Ok(list.items.unwrap_or_default())
     }
 
-    pub async fn send_each(&self, requests: Vec<ApiRequest>) -> Result<()> {
+    pub async fn send_sequentially(&self, requests: Vec<ApiRequest>) -> Result<()> {
         for request in requests {
             self.send(request).await?;
         }

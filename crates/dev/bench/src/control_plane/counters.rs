@@ -40,9 +40,9 @@ impl Counters {
 
 /// The last counters of each process by PID. Processes that have exited remain, so that a restart loses no counts.
 #[derive(Default)]
-pub struct PerProcess(pub BTreeMap<u32, Counters>);
+pub struct CountersByProcess(pub BTreeMap<u32, Counters>);
 
-impl PerProcess {
+impl CountersByProcess {
     pub fn total(&self) -> Counters {
         let mut total = Counters::default();
         self.0.values().for_each(|counters| total.merge(counters));
@@ -57,7 +57,7 @@ mod tests {
     #[test]
     fn dropped_events_survive_a_restart() {
         let dropped = |count| Counters([("kube-scheduler/events_dropped".to_owned(), count)].into());
-        let mut all = PerProcess::default();
+        let mut all = CountersByProcess::default();
         all.0.extend([(1, 5), (1, 7), (2, 1), (2, 3)].map(|(pid, count)| (pid, dropped(count))));
         assert_eq!(all.total().dropped_events(), [("scheduler", 10)].into());
         assert_eq!(all.total().since(&dropped(4)).dropped_events(), [("scheduler", 6)].into());

@@ -13,7 +13,7 @@ use super::PerDaemon;
 const RAISED_RATE_LIMITS: [&str; 2] = ["--kube-api-qps=5000", "--kube-api-burst=5000"];
 /// Keeps upstream's leaders from exiting while the CPUs are saturated. They renew as often as by default.
 const LONG_LEASE: [&str; 2] = ["--leader-elect-lease-duration=120s", "--leader-elect-renew-deadline=110s"];
-const SOLO_LEASE: &str = "--leader-elect-solo-lease-duration";
+const SOLO_LEASE_FLAG: &str = "--leader-elect-solo-lease-duration";
 
 #[derive(Debug, Serialize)]
 pub struct Distribution {
@@ -26,7 +26,7 @@ pub struct Distribution {
 
 impl Distribution {
     /// Runs each binary once, which also loads it into the page cache. Fails if one is missing or etcd is too old.
-    pub fn examine(dir: &Path) -> Result<Self> {
+    pub fn from_directory(dir: &Path) -> Result<Self> {
         let store = ["kube-store", "etcd"].into_iter().find(|name| dir.join(name).exists());
         let store = store.with_context(|| format!("{} contains neither etcd nor kube-store", dir.display()))?;
         let mut found = Self { binaries: PerDaemon::new(), versions: PerDaemon::new(), flags: PerDaemon::new() };
@@ -41,8 +41,8 @@ impl Distribution {
                 (Scheduler | ControllerManager, "etcd") => {
                     RAISED_RATE_LIMITS.into_iter().chain(LONG_LEASE).map(String::from).collect()
                 }
-                (Scheduler | ControllerManager, _) if output(&binary, "--help")?.contains(SOLO_LEASE) => {
-                    vec![format!("{SOLO_LEASE}=60s")]
+                (Scheduler | ControllerManager, _) if output(&binary, "--help")?.contains(SOLO_LEASE_FLAG) => {
+                    vec![format!("{SOLO_LEASE_FLAG}=60s")]
                 }
                 _ => Vec::new(),
             };

@@ -27,7 +27,7 @@ struct Series {
 }
 
 /// Counts occurrences by reason. One Event object can stand for several.
-pub fn by_reason(events: Vec<Event>) -> Counters {
+pub fn count_by_reason(events: Vec<Event>) -> Counters {
     let mut counters = Counters::default();
     for Event { reason, count, series, .. } in events {
         *counters.0.entry(reason).or_default() += series.and_then(|series| series.count).or(count).unwrap_or(1).max(1);
@@ -50,7 +50,7 @@ mod tests {
     #[test]
     fn repeated_events_count_in_both_api_versions() {
         let events = json!([{"reason": "A"}, {"reason": "A", "count": 3}, {"reason": "B", "series": {"count": 2}}]);
-        let counted = by_reason(serde_json::from_value(events).expect("Events"));
+        let counted = count_by_reason(serde_json::from_value(events).expect("Events"));
         assert_eq!(json!(counted), json!({"A": 4, "B": 2}));
     }
 }

@@ -11,7 +11,7 @@ use rustls::ClientConfig;
 
 use super::Daemon::{self, ApiServer, ControllerManager, Scheduler, SecondStore, Store};
 use super::{Distribution, Options, PerDaemon};
-use crate::api::server::{self, Files};
+use crate::api::server::{self, CertificateDir};
 use crate::cluster::free_ports;
 
 /// Everything that is prepared before the start is timed.
@@ -26,7 +26,7 @@ pub struct Launch {
 pub fn prepare(distribution: &Distribution, options: &Options, dir: &Path, extra: &[(Daemon, &str)]) -> Result<Launch> {
     let daemons: Vec<_> = Daemon::ALL.into_iter().chain(options.second_store.then_some(SecondStore)).collect();
     // The first two ports are the stores' peer ports.
-    let (files, now, ports) = (Files(dir), Timestamp::now(), free_ports(daemons.len() + 2)?);
+    let (files, now, ports) = (CertificateDir(dir), Timestamp::now(), free_ports(daemons.len() + 2)?);
     let addresses: PerDaemon<_> = daemons.into_iter().zip(ports[2..].iter().copied()).collect();
     let ca = Authority::create("kubernetes", now)?;
     files.write("ca.key", &ca.key_pem)?;
@@ -42,14 +42,14 @@ pub fn prepare(distribution: &Distribution, options: &Options, dir: &Path, extra
         let program = if daemon == SecondStore { Store } else { daemon };
         let mut command = Command::new(std::path::absolute(&distribution.binaries[&program])?);
         match daemon {
-            Store => command = server::store(command, dir, address, ports[0]),
+            Store => command = server::store_command(command, dir, address, ports[0]),
             SecondStore => {
                 let dir = dir.join("second");
                 std::fs::create_dir(&dir)?;
-                command = server::store(command, &dir, address, ports[1]);
+                command = server::store_command(command, &dir, address, ports[1]);
             }
             ApiServer => {
-                command.args(server::flags(&files, &ca, &authority, address, addresses[&Store])?);
+                command.args(server::api_server_flags(&files, &ca, &authority, address, addresses[&Store])?);
                 command.args(["--service-cluster-ip-range=10.96.0.0/12", "--enable-admission-plugins=NodeRestriction"]);
                 command.args(addresses.get(&SecondStore).map(|store| {
                     format!("--etcd-servers-overrides=/events#http://{store},coordination.k8s.io/leases#http://{store}")

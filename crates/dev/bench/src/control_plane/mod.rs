@@ -42,7 +42,7 @@ use crate::connection::Connection;
 use crate::pb::etcdserverpb::StatusResponse;
 use crate::process::{Process, Usage};
 
-const POLL: Duration = Duration::from_millis(20);
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
 const START_TIMEOUT: Duration = Duration::from_secs(300);
 const STOP_TIMEOUT: Duration = Duration::from_secs(300);
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(180);
@@ -115,8 +115,8 @@ pub struct ControlPlane {
     pub options: Options,
     name: String,
     store_connections: RefCell<PerDaemon<Connection>>,
-    counted: RefCell<counters::PerProcess>,
-    hollow: RefCell<Vec<nodes::Group>>,
+    counted: RefCell<counters::CountersByProcess>,
+    hollow: RefCell<Vec<nodes::HollowNodeGroup>>,
     daemons: RefCell<PerDaemon<Process>>,
     /// The controller manager's command, until it is started on saved data.
     deferred_controller_manager: RefCell<Option<Command>>,
@@ -147,7 +147,7 @@ impl ControlPlane {
         flags: &[(Daemon, &str)],
     ) -> Result<Self> {
         memory_guard::raise_oom_score();
-        let dir = options.temporary()?;
+        let dir = options.create_temp_dir()?;
         let logs = options.logs.as_deref().unwrap_or(dir.path()).join(name);
         std::fs::create_dir_all(&logs).with_context(|| format!("cannot create {}", logs.display()))?;
         let mut launch = launch::prepare(distribution, options, dir.path(), flags)?;
@@ -213,13 +213,13 @@ impl ControlPlane {
         let deadline = Instant::now() + START_TIMEOUT - SECOND;
         loop {
             let ready = match daemon {
-                Store | SecondStore => crate::cluster::serves(self.addresses[&daemon], None).await,
+                Store | SecondStore => crate::cluster::check_serving(self.addresses[&daemon], None).await,
                 _ => self.api.send(ApiRequest::get("/readyz")).await,
             };
             if ready.is_ok() || Instant::now() > deadline {
                 return ready;
             }
-            sleep(POLL).await;
+            sleep(POLL_INTERVAL).await;
         }
     }
 
@@ -229,7 +229,7 @@ impl ControlPlane {
         loop {
             let result = timeout(SECOND, &mut work).await;
             self.check_hollow_and_memory()?;
-            if let Some((daemon, error)) = self.exited() {
+            if let Some((daemon, error)) = self.exited_daemon() {
                 return Err(error.context(daemon.name()));
             }
             if let Ok(result) = result {
@@ -239,7 +239,7 @@ impl ControlPlane {
     }
 
     /// Returns a daemon that has exited, with the end of its log.
-    pub fn exited(&self) -> Option<(Daemon, anyhow::Error)> {
+    pub fn exited_daemon(&self) -> Option<(Daemon, anyhow::Error)> {
         self.daemons
             .borrow_mut()
             .iter_mut()

@@ -30,7 +30,7 @@ pub enum NodeMode {
     Shared,
 }
 
-pub(super) struct Group {
+pub(super) struct HollowNodeGroup {
     pub process: Process,
     nodes: usize,
     /// Only separately connected nodes have counters.
@@ -56,7 +56,7 @@ impl ControlPlane {
     /// Adds hollow nodes named `node-N`, and waits until all nodes are connected, ready and untainted.
     pub async fn start_nodes_in(&self, mode: NodeMode, count: usize, renew_seconds: u64) -> Result<()> {
         let (first, dir) = (self.node_count(), self.dir.path());
-        let mut command = Command::new(self.options.hollow()?);
+        let mut command = Command::new(self.options.hollow_binary()?);
         command.arg("--kubeconfig").arg(dir.join("admin.conf")).arg("--prefix=node");
         command.args([format!("--nodes={count}"), format!("--renew-seconds={renew_seconds}")]);
         command.args((first > 0).then(|| format!("--first-index={first}")));
@@ -68,7 +68,7 @@ impl ControlPlane {
         }
         let log = if first == 0 { "hollow.log".to_owned() } else { format!("hollow-{first}.log") };
         let process = Process::start(command, &self.logs.join(log))?;
-        self.hollow.borrow_mut().push(Group { process, nodes: count, stats });
+        self.hollow.borrow_mut().push(HollowNodeGroup { process, nodes: count, stats });
         self.wait_for_nodes().await
     }
 

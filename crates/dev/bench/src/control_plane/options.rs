@@ -11,7 +11,7 @@ use serde::Serialize;
 use serde_json::{Value, json};
 
 use super::{Daemon, NodeMode, PodShape, rounded};
-use crate::disk::Disk;
+use crate::disk::DiskLatency;
 
 #[derive(Debug, Clone, Serialize, clap::Args)]
 pub struct Options {
@@ -57,7 +57,7 @@ fn daemon_flag(text: &str) -> Result<(Daemon, String)> {
 
 impl Options {
     /// Creates a directory that only its owner can read, because it holds private keys.
-    pub fn temporary(&self) -> Result<tempfile::TempDir> {
+    pub fn create_temp_dir(&self) -> Result<tempfile::TempDir> {
         let created = tempfile::Builder::new()
             .prefix("cluster-bench.")
             .permissions(Permissions::from_mode(0o700))
@@ -66,7 +66,7 @@ impl Options {
     }
 
     /// Finds `hollow`. The daemons of an older build can be measured with this build's nodes.
-    pub fn hollow(&self) -> Result<PathBuf> {
+    pub fn hollow_binary(&self) -> Result<PathBuf> {
         let given = self.bin.join("hollow");
         for path in [given.clone(), std::env::current_exe()?.with_file_name("hollow")] {
             let help = Command::new(&path).arg("--help").output();
@@ -80,13 +80,13 @@ impl Options {
     }
 
     /// Checks the directories and describes the machine.
-    pub fn examine(&self) -> Result<Value> {
-        self.hollow()?;
+    pub fn check_environment(&self) -> Result<Value> {
+        self.hollow_binary()?;
         if let Some(dir) = &self.perf {
             Command::new("perf").arg("--version").output().context("--perf: cannot start perf")?;
             std::fs::create_dir_all(dir).with_context(|| format!("--perf: cannot create {}", dir.display()))?;
         }
-        let disk = Disk::probe(self.temporary()?.path())?;
+        let disk = DiskLatency::probe(self.create_temp_dir()?.path())?;
         let load = std::fs::read_to_string("/proc/loadavg")?.split(' ').next().and_then(|n| n.parse::<f64>().ok());
         Ok(json!({"cpus": std::thread::available_parallelism()?, "load_average": load,
             "fsync_ms": rounded(disk.sync.as_secs_f64() * 1e3), "disk_in_memory": disk.in_memory}))

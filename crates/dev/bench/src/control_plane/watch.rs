@@ -8,7 +8,7 @@ use http_body_util::BodyExt;
 use serde::Deserialize;
 use serde_json::Value;
 
-use super::{Client, POLL};
+use super::{Client, POLL_INTERVAL};
 use crate::api::connection::ApiRequest;
 
 /// The fields that conditions read. Skipping the others keeps the client cheap.
@@ -57,13 +57,13 @@ impl Object {
 }
 
 #[derive(Default)]
-struct Progress {
+struct WatchProgress {
     matching: HashSet<String>,
     /// Empty until the first bookmark: initial events are not in revision order, so a watch cannot resume from them.
     resume_from: String,
 }
 
-impl Progress {
+impl WatchProgress {
     fn apply(&mut self, line: &[u8], condition: impl Fn(&Object) -> bool) -> Result<()> {
         #[derive(Deserialize)]
         struct Event {
@@ -92,7 +92,7 @@ impl Client {
     /// Waits until `count` objects at `path`, which may have selectors, meet the condition at the same time.
     pub async fn until(&self, path: &str, count: usize, condition: impl Fn(&Object) -> bool) -> Result<()> {
         let separator = if path.contains('?') { '&' } else { '?' };
-        let mut progress = Progress::default();
+        let mut progress = WatchProgress::default();
         loop {
             let start = if progress.resume_from.is_empty() {
                 progress.matching.clear();
@@ -113,7 +113,7 @@ impl Client {
                     }
                 }
             }
-            tokio::time::sleep(POLL).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
     }
 }
@@ -130,7 +130,7 @@ mod tests {
             json!({"metadata": {"uid": "a", "generation": 2, "resourceVersion": version}, "spec": {"replicas": 3},
                 "status": {"observedGeneration": observed, "replicas": replicas, "updatedReplicas": 3, "availableReplicas": 3}})
         };
-        let mut progress = Progress::default();
+        let mut progress = WatchProgress::default();
         for (kind, object, matching, resume_from) in [
             ("ADDED", deployment("1", 1, 3), 0, ""),
             ("BOOKMARK", json!({"metadata": {"resourceVersion": "2"}}), 0, "2"),

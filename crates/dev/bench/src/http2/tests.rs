@@ -10,7 +10,7 @@ fn session() -> Session {
 
 fn wire(kind: u8, flags: u8, id: u32, payload: &[u8]) -> BytesMut {
     let mut wire = BytesMut::new();
-    frame(&mut wire, payload.len(), kind, flags, id);
+    write_frame_header(&mut wire, payload.len(), kind, flags, id);
     wire.extend_from_slice(payload);
     wire
 }
@@ -99,11 +99,11 @@ fn an_answer_comes_in_pieces() {
     bytes.unsplit(wire(kind::HEADERS, END_HEADERS | END_STREAM, id, &[]));
     let mut read = BytesMut::new();
     for byte in bytes {
-        assert!(matches!(session.call(id), Some((_, false, None))));
+        assert!(matches!(session.call_state(id), Some((_, false, None))));
         read.put_u8(byte);
         session.receive(&mut read, &mut Vec::new()).expect("sound");
     }
-    let (buffer, ended, reset) = session.call(id).expect("open");
+    let (buffer, ended, reset) = session.call_state(id).expect("open");
     assert_eq!((&buffer[..], ended, reset), (&b"answer"[..], true, None));
 }
 
@@ -145,7 +145,7 @@ fn a_call_that_is_let_go_is_cancelled() {
     session.out.clear();
     session.close(id);
     assert_eq!(frames(&mut session.out), [(kind::RST_STREAM, 0, id, vec![0, 0, 0, 8])]);
-    assert!(session.call(id).is_none());
+    assert!(session.call_state(id).is_none());
 }
 
 #[test]
@@ -157,7 +157,7 @@ fn an_answer_is_whole_whatever_the_server_says_after_it() {
             receive(&mut session, wire(kind::HEADERS, END_STREAM | END_HEADERS, id, &[])).expect("sound");
         }
         receive(&mut session, wire(kind::RST_STREAM, 0, id, &0_u32.to_be_bytes())).expect("sound");
-        let (_, ended, told) = session.call(id).expect("under way");
+        let (_, ended, told) = session.call_state(id).expect("under way");
         assert_eq!((ended, told), (true, reset), "answered: {answered}");
     }
 }

@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 use jiff::{SignedDuration, Timestamp};
-use pki::{Authority, Leaf, Pair};
+use pki::{Authority, CertAndKey, Leaf};
 use rustls::ClientConfig;
 use serde_json::{Value, json};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -29,7 +29,7 @@ const ROUNDS: usize = 3;
 const REQUESTS: usize = 1_000;
 const REQUEST_INTERVAL: Duration = Duration::from_millis(2);
 const NEW_CLIENTS: usize = 100;
-const HEAD: &str = "GET /api/v1/pods HTTP/1.1\r\nhost: a\r\n";
+const REQUEST_HEAD: &str = "GET /api/v1/pods HTTP/1.1\r\nhost: a\r\n";
 /// A JWT with `alg=none`.
 const TOKEN: &str = "authorization: Bearer eyJhbGciOiJub25lIn0.eyJzdWIiOiJhZG1pbiJ9.\r\n\r\n";
 
@@ -56,12 +56,12 @@ const fn flood(name: &'static str, clients: usize, transport: Transport, sent: f
 }
 
 fn request() -> Vec<u8> {
-    format!("{HEAD}\r\n").into()
+    format!("{REQUEST_HEAD}\r\n").into()
 }
 
 const FLOODS: [Flood; 10] = [
     flood("silent", 2_000, Transport::Plain, Vec::new),
-    flood("slowloris", 2_000, Transport::Tls, || HEAD.into()),
+    flood("slowloris", 2_000, Transport::Tls, || REQUEST_HEAD.into()),
     flood("plain-http", 64, Transport::Plain, request),
     flood("tls-1.1", 64, Transport::Plain, || {
         [&[22, 3, 1, 0, 45, 1, 0, 0, 41, 3, 2][..], &[0; 32], &[0, 0, 2, 0xc0, 9, 1, 0]].concat()
@@ -69,11 +69,11 @@ const FLOODS: [Flood; 10] = [
     flood("handshakes", 64, Transport::HandshakeOnly, Vec::new),
     flood("expired", 64, Transport::Expired, request),
     flood("wrong-authority", 64, Transport::WrongCa, request),
-    flood("giant-headers", 64, Transport::Tls, || format!("{HEAD}x: {}", "y".repeat(2 << 20)).into()),
+    flood("giant-headers", 64, Transport::Tls, || format!("{REQUEST_HEAD}x: {}", "y".repeat(2 << 20)).into()),
     flood("smuggling", 64, Transport::Tls, || {
-        format!("{HEAD}content-length: 0\r\ncontent-length: 9\r\n\r\n{HEAD}\r\n").into()
+        format!("{REQUEST_HEAD}content-length: 0\r\ncontent-length: 9\r\n\r\n{REQUEST_HEAD}\r\n").into()
     }),
-    flood("bad-tokens", 64, Transport::Tls, || format!("{HEAD}{TOKEN}").into()),
+    flood("bad-tokens", 64, Transport::Tls, || format!("{REQUEST_HEAD}{TOKEN}").into()),
 ];
 
 /// The API server under the flood.
@@ -149,7 +149,7 @@ fn p99(mut all: Vec<Duration>) -> u128 {
 }
 
 impl Flood {
-    fn identity(&self, ca: &Pair) -> Result<Option<Pair>> {
+    fn identity(&self, ca: &CertAndKey) -> Result<Option<CertAndKey>> {
         let (ca, at) = match (self.transport, Timestamp::now()) {
             (Transport::Expired, now) => (ca.clone(), now - SignedDuration::from_hours(24 * 800)),
             (Transport::WrongCa, now) => (Authority::create("kubernetes", now)?, now),

@@ -35,10 +35,10 @@ use crate::scheduler::loads::LOADS;
 const WRITERS: usize = 128;
 /// How long the daemons' idle usage is measured at the end.
 const IDLE_PERIOD: Duration = Duration::from_secs(5);
-const QUIET: Duration = Duration::from_millis(500);
+const QUIET_PERIOD: Duration = Duration::from_millis(500);
 const CREATED_PODS: &str = "/api/v1/pods?watch=1";
 const BOUND_PODS: &str = "/api/v1/pods?watch=1&fieldSelector=spec.nodeName!%3D";
-const APPS: &str = "/apis/apps/v1/namespaces/default";
+const APPS_API_PATH: &str = "/apis/apps/v1/namespaces/default";
 const NAMESPACE: &str = "/api/v1/namespaces/default";
 
 /// Benchmark a control plane with hollow (simulated) nodes
@@ -74,9 +74,9 @@ pub struct Flags {
     chart: Option<PathBuf>,
 }
 
-type Row = fn(&Flags, usize) -> futures::future::LocalBoxFuture<'_, Result<Value>>;
+type BenchmarkFn = fn(&Flags, usize) -> futures::future::LocalBoxFuture<'_, Result<Value>>;
 
-const ROWS: &[(&str, Row)] = &[
+const ROWS: &[(&str, BenchmarkFn)] = &[
     ("binding", |flags, nodes| Box::pin(scheduling::measure(flags, nodes, &LOADS[0], false))),
     ("deployments", |flags, nodes| Box::pin(deployments(flags, nodes))),
     ("replicasets", |flags, nodes| Box::pin(replica_sets(flags, nodes))),
@@ -134,15 +134,15 @@ impl<'a> Plane<'a> {
             .start_daemon(&flags.bin.join("hollow"), &[format!("--nodes={nodes}"), "--prefix=node".to_owned()])?;
         let plane = Plane { flags, server, connections, hollow: Some(hollow) };
         let ready = |node: &Value| node["status"]["allocatable"]["pods"].is_string();
-        plane.until("/api/v1/nodes", nodes, ready).await.context("the nodes failed to register")?;
+        plane.wait_for_objects("/api/v1/nodes", nodes, ready).await.context("the nodes failed to register")?;
         Ok(plane)
     }
 
-    fn daemon(&self, name: &str) -> Result<Process> {
-        self.daemon_with(name, &["--leader-elect=false"])
+    fn start_daemon(&self, name: &str) -> Result<Process> {
+        self.start_daemon_with(name, &["--leader-elect=false"])
     }
 
-    fn daemon_with(&self, name: &str, flags: &[&str]) -> Result<Process> {
+    fn start_daemon_with(&self, name: &str, flags: &[&str]) -> Result<Process> {
         let accounts = (name == "kube-controller-manager").then_some("--use-service-account-credentials=true");
         let flags: Vec<String> =
             flags.iter().chain(&accounts).chain(&["--secure-port=0"]).map(ToString::to_string).collect();
@@ -150,16 +150,16 @@ impl<'a> Plane<'a> {
     }
 
     /// Waits until a watch has delivered `count` new objects. They are not parsed, to leave the CPU to the daemons.
-    async fn count(&self, watch: &str, count: usize) -> Result<()> {
+    async fn wait_for_added(&self, watch: &str, count: usize) -> Result<()> {
         let limit = Duration::from_secs(self.flags.seconds);
-        let all = watch::added(&self.connections[0], watch, count);
+        let all = watch::wait_for_added(&self.connections[0], watch, count);
         tokio::time::timeout(limit, all)
             .await
             .with_context(|| format!("timed out after {limit:?} waiting for {watch}"))?
     }
 
     /// Waits until `count` objects of a collection meet the condition.
-    async fn until(&self, path: &str, count: usize, condition: fn(&Value) -> bool) -> Result<()> {
+    async fn wait_for_objects(&self, path: &str, count: usize, condition: fn(&Value) -> bool) -> Result<()> {
         let limit = Duration::from_secs(self.flags.seconds);
         let all = watch::until(&self.connections[0], path, count, condition);
         tokio::time::timeout(limit, all)
@@ -176,7 +176,7 @@ impl<'a> Plane<'a> {
     }
 
     /// How many requests the API server has answered, apart from those for Leases.
-    async fn requests(&self) -> Result<f64> {
+    async fn request_count(&self) -> Result<f64> {
         let text = self.connections[0].text(ApiRequest::get("/metrics")).await?;
         let counted = text.lines().filter(|line| line.starts_with("apiserver_request_total"));
         let counted =
@@ -188,7 +188,7 @@ impl<'a> Plane<'a> {
     async fn requests_when_idle(&self) -> Result<f64> {
         let (begun, mut before) = (Instant::now(), -1.0);
         loop {
-            let now = self.requests().await?;
+            let now = self.request_count().await?;
             if now <= std::mem::replace(&mut before, now) {
                 return Ok(now);
             }
@@ -196,16 +196,16 @@ impl<'a> Plane<'a> {
                 begun.elapsed().as_secs() < self.flags.seconds,
                 "timed out waiting for the control plane to become idle"
             );
-            tokio::time::sleep(QUIET).await;
+            tokio::time::sleep(QUIET_PERIOD).await;
         }
     }
 
     /// Creates the Deployments, and waits until all of their pods are available.
     async fn deploy(&self) -> Result<()> {
-        let (path, flags) = (format!("{APPS}/deployments"), self.flags);
+        let (path, flags) = (format!("{APPS_API_PATH}/deployments"), self.flags);
         self.post_all(&path, flags.deployments, |n| workload(n, flags.replicas)).await?;
         let available = |found: &Value| found["status"]["availableReplicas"] == found["spec"]["replicas"];
-        self.until(&path, flags.deployments, available).await
+        self.wait_for_objects(&path, flags.deployments, available).await
     }
 
     /// What every process has used so far.
@@ -221,7 +221,7 @@ impl<'a> Plane<'a> {
         Ok(used)
     }
 
-    async fn begin(&self) -> Result<PhaseStart> {
+    async fn start_phase(&self) -> Result<PhaseStart> {
         Ok(PhaseStart { requests: self.requests_when_idle().await?, used: self.usage(&[])?, at: Instant::now() })
     }
 
@@ -276,11 +276,11 @@ fn workload(n: usize, replicas: usize) -> Value {
 
 async fn deployments(flags: &Flags, nodes: usize) -> Result<Value> {
     let plane = Plane::start(flags, nodes).await?;
-    let (scheduler, manager) = (plane.daemon("kube-scheduler")?, plane.daemon("kube-controller-manager")?);
+    let (scheduler, manager) = (plane.start_daemon("kube-scheduler")?, plane.start_daemon("kube-controller-manager")?);
     let daemons = [("kube-scheduler", &scheduler), ("kube-controller-manager", &manager)];
     // Wait until the controllers have finished their work for the new nodes.
-    plane.until("/api/v1/nodes", nodes, |node| node["spec"]["taints"].is_null()).await?;
-    let mut begun = plane.begin().await?;
+    plane.wait_for_objects("/api/v1/nodes", nodes, |node| node["spec"]["taints"].is_null()).await?;
+    let mut begun = plane.start_phase().await?;
     begun.used = plane.usage(&daemons)?;
     plane.deploy().await?;
     let mut line = plane.line(begun, flags.deployments * flags.replicas, &daemons).await?;
@@ -293,10 +293,10 @@ async fn deployments(flags: &Flags, nodes: usize) -> Result<Value> {
 
 async fn replica_sets(flags: &Flags, nodes: usize) -> Result<Value> {
     let (plane, pods) = (Plane::start(flags, nodes).await?, flags.deployments * flags.replicas);
-    plane.post_all(&format!("{APPS}/replicasets"), flags.deployments, |n| workload(n, flags.replicas)).await?;
-    let begun = plane.begin().await?;
+    plane.post_all(&format!("{APPS_API_PATH}/replicasets"), flags.deployments, |n| workload(n, flags.replicas)).await?;
+    let begun = plane.start_phase().await?;
     let manager =
-        plane.daemon_with("kube-controller-manager", &["--leader-elect=false", "--controllers=replicaset"])?;
-    plane.count(CREATED_PODS, pods).await?;
+        plane.start_daemon_with("kube-controller-manager", &["--leader-elect=false", "--controllers=replicaset"])?;
+    plane.wait_for_added(CREATED_PODS, pods).await?;
     plane.line(begun, pods, &[("kube-controller-manager", &manager)]).await
 }

@@ -24,21 +24,21 @@ pub async fn until(connection: &Connection, path: &str, count: usize, condition:
         Ok(matching.len())
     };
     let and = if path.contains('?') { '&' } else { '?' };
-    follow(connection, &format!("{path}{and}watch=1"), count, on_event).await
+    watch_until_count(connection, &format!("{path}{and}watch=1"), count, on_event).await
 }
 
 /// Waits until a watch has delivered `count` ADDED events.
-pub async fn added(connection: &Connection, watch: &str, count: usize) -> Result<()> {
+pub async fn wait_for_added(connection: &Connection, watch: &str, count: usize) -> Result<()> {
     let mut seen = 0;
     let on_event = |line: &[u8]| {
         seen += usize::from(line.starts_with(br#"{"type":"ADDED""#));
         Ok(seen)
     };
-    follow(connection, watch, count, on_event).await
+    watch_until_count(connection, watch, count, on_event).await
 }
 
 /// Passes each event to `on_event`, which returns the current count.
-async fn follow(
+async fn watch_until_count(
     connection: &Connection,
     path: &str,
     count: usize,

@@ -11,8 +11,8 @@ use anyhow::{Context, Result, ensure};
 use serde::Serialize;
 use serde_json::{Value, json};
 
-use super::report::{Record, require_passed};
-use super::{Churn, Run, Settings, churn, faults, fill};
+use super::report::{RunMeasurements, require_passed};
+use super::{Churn, ScaleRun, Settings, churn, faults, fill};
 use crate::control_plane::{Distribution, MAX_PODS_PER_NODE, Options, SECOND, positive, rounded};
 use crate::interrupts::run_until_signal;
 
@@ -60,7 +60,7 @@ struct Sizes {
 }
 
 #[derive(Default, Serialize)]
-struct Outcome {
+struct CapacityResult {
     sustained_nodes: Option<usize>,
     /// Null if every step passed, which makes `sustained_nodes` a lower bound.
     failed_nodes: Option<usize>,
@@ -82,16 +82,16 @@ pub async fn run(flags: Flags) -> Result<()> {
     for (side, dir, steps) in [("ours", Some(&flags.options.bin), steps), ("peer", flags.peer.as_ref(), peer_steps)] {
         ensure!(steps.is_sorted_by(|a, b| a < b), "the steps must increase, but are {steps:?}");
         if let Some(dir) = dir.filter(|_| flags.only.as_ref().is_none_or(|only| only == side)) {
-            sides.push((side, Distribution::examine(dir)?, steps));
+            sides.push((side, Distribution::from_directory(dir)?, steps));
         }
     }
-    let machine = flags.options.examine()?;
+    let machine = flags.options.check_environment()?;
     println!("{}", json!({"bench": "setup", "machine": machine, "sizes": flags.sizes, "options": flags.options}));
     run_until_signal(Box::pin(async {
         let (mut line, mut failed) = (json!({"bench": "capacity"}), Vec::new());
         for (side, distribution, steps) in &sides {
             println!("{}", json!({"bench": "side", "side": side, "daemons": distribution}));
-            let outcome = Box::pin(search(&flags, side, distribution, steps)).await.context(*side)?;
+            let outcome = Box::pin(find_capacity(&flags, side, distribution, steps)).await.context(*side)?;
             failed.extend(outcome.sustained_nodes.is_none().then_some(*side));
             line[side] = json!(outcome);
         }
@@ -111,25 +111,32 @@ fn with_ratios(mut line: Value) -> Value {
     line
 }
 
-async fn search(flags: &Flags, side: &str, distribution: &Distribution, steps: &[usize]) -> Result<Outcome> {
-    let run = Run::start(distribution, &flags.options, &flags.sizes.settings, &format!("capacity-{side}")).await?;
-    let mut outcome = Outcome::default();
+async fn find_capacity(
+    flags: &Flags,
+    side: &str,
+    distribution: &Distribution,
+    steps: &[usize],
+) -> Result<CapacityResult> {
+    let run = ScaleRun::start(distribution, &flags.options, &flags.sizes.settings, &format!("capacity-{side}")).await?;
+    let mut outcome = CapacityResult::default();
     for &nodes in steps {
-        let result = run.monitored(Box::pin(step(&run, &flags.sizes, nodes))).await;
+        let result = run.run_monitored(Box::pin(run_step(&run, &flags.sizes, nodes))).await;
         let (reason, summary) = (result.err().map(|error| format!("{error:#}")), run.record.borrow().summary());
         let line = json!({"bench": "step", "side": side, "nodes": nodes, "summary": summary, "reason": reason,
             "ok": reason.is_none()});
         println!("{line}");
         if reason.is_some() {
-            return Ok(Outcome { failed_nodes: Some(nodes), reason, ..outcome });
+            return Ok(CapacityResult { failed_nodes: Some(nodes), reason, ..outcome });
         }
         (outcome.sustained_nodes, outcome.sustained) = (Some(nodes), summary);
     }
     Ok(outcome)
 }
 
-async fn step(run: &Run<'_>, sizes: &Sizes, nodes: usize) -> Result<()> {
-    let reset = || run.record.replace_with(|old| Record { quota_bytes: old.quota_bytes, ..Record::default() });
+async fn run_step(run: &ScaleRun<'_>, sizes: &Sizes, nodes: usize) -> Result<()> {
+    let reset = || {
+        run.record.replace_with(|old| RunMeasurements { quota_bytes: old.quota_bytes, ..RunMeasurements::default() })
+    };
     reset();
     fill::grow(run, nodes, nodes * sizes.pods_per_node, sizes.services).await?;
     // Pods are listed rarely, because that fixed load would cost the slower of the two control planes a larger share.
@@ -149,7 +156,8 @@ async fn step(run: &Run<'_>, sizes: &Sizes, nodes: usize) -> Result<()> {
     if sizes.settings.no_kills {
         return Ok(());
     }
-    let (mut record, kills) = (reset(), plan(Duration::ZERO, faults::plan(run, Duration::ZERO, Duration::ZERO)));
+    let (mut record, kills) =
+        (reset(), plan(Duration::ZERO, faults::kill_schedule(run, Duration::ZERO, Duration::ZERO)));
     let checks = run_and_check(run, &kills, |line| !is_latency(line) && line["bench"] != "events").await;
     // The summary has the memory and CPU use of the first period.
     record.kills = run.record.take().kills;
@@ -158,7 +166,7 @@ async fn step(run: &Run<'_>, sizes: &Sizes, nodes: usize) -> Result<()> {
 }
 
 /// Runs one period of rollouts, and prints and returns the checks that apply to it.
-async fn run_and_check(run: &Run<'_>, plan: &Churn, applies: fn(&Value) -> bool) -> Result<Vec<Value>> {
+async fn run_and_check(run: &ScaleRun<'_>, plan: &Churn, applies: fn(&Value) -> bool) -> Result<Vec<Value>> {
     let result = Box::pin(churn::run(run, plan)).await;
     let checks: Vec<_> = run.record.borrow().checks().into_iter().filter(applies).collect();
     checks.iter().for_each(|line| println!("{line}"));

@@ -8,8 +8,8 @@ use serde_json::json;
 use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
 
-use super::latency::{Probe, overlaps};
-use super::{Churn, Phase, Run, durability, events, faults, workload};
+use super::latency::{ProbeRequest, overlaps};
+use super::{Churn, Phase, ScaleRun, durability, events, faults, workload};
 use crate::control_plane::{Counters, SECOND};
 
 const VERIFY_TIMEOUT: Duration = Duration::from_secs(300);
@@ -18,19 +18,19 @@ const PROFILE_DURATION: Duration = Duration::from_secs(30);
 const TOLERATED_REQUESTS: f64 = 5.0;
 
 /// Adds its results to the run's record. Fails if it has to end early.
-pub(super) async fn run(run: &Run<'_>, churn: &Churn) -> Result<()> {
+pub(super) async fn run(run: &ScaleRun<'_>, churn: &Churn) -> Result<()> {
     run.plane.wait_for_nodes().await?;
     run.plane.drain_writes().await?;
     let before = run.plane.counters().await?;
-    run.enter(Phase::Rollouts);
-    run.record.borrow_mut().begin(run.now());
+    run.enter_phase(Phase::Rollouts);
+    run.record.borrow_mut().begin_rollouts(run.now());
     let loaded = tokio::select! {
-        result = Box::pin(load(run, churn)) => result,
-        failed = end_early(run, churn), if churn.ends_early => failed,
+        result = Box::pin(send_workload(run, churn)) => result,
+        failed = fail_early(run, churn), if churn.ends_early => failed,
     };
     let end = run.record.borrow().window.end.min(run.now());
     run.record.borrow_mut().window.end = end;
-    run.enter(Phase::Verify);
+    run.enter_phase(Phase::Verify);
     let finishing = async {
         loaded?;
         workload::finish_rollouts(run).await?;
@@ -48,7 +48,7 @@ pub(super) async fn run(run: &Run<'_>, churn: &Churn) -> Result<()> {
 }
 
 /// Sends the workload for the planned time, or until the last kill's recovery has been observed if that is later.
-async fn load(run: &Run<'_>, churn: &Churn) -> Result<()> {
+async fn send_workload(run: &ScaleRun<'_>, churn: &Churn) -> Result<()> {
     let stop = CancellationToken::new();
     let schedule = async {
         tokio::try_join!(sleep(churn.duration).map(Ok), Box::pin(faults::kill_daemons(run, &churn.kills)))?;
@@ -68,7 +68,7 @@ async fn load(run: &Run<'_>, churn: &Churn) -> Result<()> {
 }
 
 /// Returns an error as soon as the run can no longer pass, but lets a kill's recovery be measured first.
-async fn end_early(run: &Run<'_>, churn: &Churn) -> Result<()> {
+async fn fail_early(run: &ScaleRun<'_>, churn: &Churn) -> Result<()> {
     loop {
         sleep(5 * SECOND).await;
         let (now, record) = (run.now(), run.record.borrow());
@@ -78,9 +78,9 @@ async fn end_early(run: &Run<'_>, churn: &Churn) -> Result<()> {
         if !record.not_ready.is_empty() {
             bail!("{} nodes became NotReady", record.not_ready.len());
         }
-        for probe in Probe::ALL {
+        for probe in ProbeRequest::ALL {
             let planned = churn.duration.div_duration_f64(workload::period(run, churn, probe));
-            let missed = probe.missed(&record.requests, &record.outages);
+            let missed = probe.count_slo_misses(&record.requests, &record.outages);
             if missed as f64 > TOLERATED_REQUESTS.max(planned / 100.0) {
                 bail!("{missed} {} requests failed or missed their latency objective", json!(probe));
             }
@@ -88,7 +88,7 @@ async fn end_early(run: &Run<'_>, churn: &Churn) -> Result<()> {
     }
 }
 
-async fn check_nodes(run: &Run<'_>, before: &Counters) -> Result<()> {
+async fn check_nodes(run: &ScaleRun<'_>, before: &Counters) -> Result<()> {
     let counted = run.plane.counters().await?.since(before);
     let mut record = run.record.borrow_mut();
     let not_ready = faults::not_ready_nodes(record.not_ready.len(), &counted);

@@ -5,7 +5,7 @@ use std::collections::{HashMap, HashSet};
 use anyhow::{Context, Result};
 use serde_json::json;
 
-use super::Run;
+use super::ScaleRun;
 use crate::api::connection::ApiRequest;
 use crate::control_plane::Client;
 use crate::control_plane::requests::{list_metadata, post};
@@ -17,9 +17,9 @@ const COLLECTIONS: [&str; 4] = [CONFIG_MAPS, LEASES, "/api/v1/services", "/apis/
 
 /// The UID and generation that each write returned. Every write creates an object or changes its spec.
 #[derive(Default)]
-pub struct Acknowledged(Vec<(String, u64)>);
+pub struct AcknowledgedWrites(Vec<(String, u64)>);
 
-impl Acknowledged {
+impl AcknowledgedWrites {
     /// Counts writes whose object is missing or older, or whose generation was later assigned again.
     fn lost(&self, generations: &HashMap<String, u64>) -> usize {
         let survives = |(uid, written): &&(String, u64)| generations.get(uid).is_some_and(|stored| stored >= written);
@@ -28,7 +28,7 @@ impl Acknowledged {
 }
 
 /// Sends a write and records it if it succeeds.
-pub(super) async fn write(run: &Run<'_>, client: &Client, request: ApiRequest) -> Result<()> {
+pub(super) async fn write(run: &ScaleRun<'_>, client: &Client, request: ApiRequest) -> Result<()> {
     let response = client.connection().await?.text(request).await?;
     let Object { metadata, .. } = serde_json::from_slice(response.as_bytes()).context("invalid response to a write")?;
     run.acknowledged.borrow_mut().0.push((metadata.uid, metadata.generation));
@@ -36,12 +36,12 @@ pub(super) async fn write(run: &Run<'_>, client: &Client, request: ApiRequest) -
 }
 
 /// Creates an empty ConfigMap or Lease that must exist at the end.
-pub(super) async fn write_marker(run: &Run<'_>, client: &Client, collection: &str) -> Result<()> {
+pub(super) async fn write_marker(run: &ScaleRun<'_>, client: &Client, collection: &str) -> Result<()> {
     let marker = json!({"metadata": {"name": format!("marker-{:x}", rand::random::<u64>())}});
     write(run, client, post(collection, &marker)).await
 }
 
-pub(super) async fn verify(run: &Run<'_>) -> Result<()> {
+pub(super) async fn verify(run: &ScaleRun<'_>) -> Result<()> {
     let mut generations = HashMap::new();
     for path in COLLECTIONS {
         let items: Vec<Object> = run.plane.api.list(list_metadata(path)).await?;
@@ -62,7 +62,8 @@ mod tests {
     fn missing_reverted_and_overwritten_writes_are_lost() {
         let stored = HashMap::from([("a".to_owned(), 3)]);
         let lost = |writes: &[(&str, u64)]| {
-            Acknowledged(writes.iter().map(|&(uid, generation)| (uid.to_owned(), generation)).collect()).lost(&stored)
+            AcknowledgedWrites(writes.iter().map(|&(uid, generation)| (uid.to_owned(), generation)).collect())
+                .lost(&stored)
         };
         assert_eq!(lost(&[("a", 1), ("a", 2)]), 0, "a write may succeed without an acknowledgement");
         assert_eq!(lost(&[("a", 3), ("b", 0)]), 1);

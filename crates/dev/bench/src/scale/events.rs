@@ -6,7 +6,7 @@ use anyhow::Result;
 use serde_json::json;
 use tokio::time::sleep;
 
-use super::Run;
+use super::ScaleRun;
 use crate::control_plane::requests::list_metadata;
 use crate::control_plane::watch::Object;
 use crate::control_plane::{Counters, SECOND};
@@ -17,7 +17,7 @@ const SAMPLED_ROLLOUTS: usize = 10;
 const RETRIES: usize = 6;
 
 /// Records the drops that the recorders counted. Upstream's count none, so it also looks for Scheduled Events.
-pub(super) async fn verify(run: &Run<'_>, before: &Counters) -> Result<()> {
+pub(super) async fn verify(run: &ScaleRun<'_>, before: &Counters) -> Result<()> {
     let oldest = run.now() - run.settings.event_ttl_seconds as f64 / 2.0;
     let recent = run.record.borrow().rollouts.clone().into_iter().rev().filter(|(_, at)| *at > oldest);
     let (mut pods, mut namespaces) = (HashSet::new(), HashSet::new());

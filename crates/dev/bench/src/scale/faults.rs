@@ -7,9 +7,9 @@ use futures::future::join_all;
 use serde_json::json;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 
-use super::Run;
+use super::ScaleRun;
 use super::durability::{CONFIG_MAPS, LEASES, write_marker};
-use super::report::Kill;
+use super::report::KillRecovery;
 use crate::control_plane::Daemon::{self, ApiServer, SecondStore, Store};
 use crate::control_plane::watch::Object;
 use crate::control_plane::{Counters, NodeMode, SECOND, rounded};
@@ -27,13 +27,13 @@ const MAX_RESTARTS: usize = 10;
 
 /// Orders the kills. The API server comes last, so that its cache is rebuilt from the recovered stores and cannot hide
 /// a lost write.
-pub(super) fn plan(run: &Run<'_>, stores: Duration, api_server: Duration) -> Vec<(Daemon, Duration)> {
+pub(super) fn kill_schedule(run: &ScaleRun<'_>, stores: Duration, api_server: Duration) -> Vec<(Daemon, Duration)> {
     let kills = [(Store, stores), (SecondStore, stores), (ApiServer, api_server)].into_iter();
     kills.filter(|(daemon, _)| !run.settings.no_kills && run.plane.daemons().any(|it| it == *daemon)).collect()
 }
 
 /// Each kill waits for its time, and for the end of the previous outage.
-pub(super) async fn kill_daemons(run: &Run<'_>, kills: &[(Daemon, Duration)]) -> Result<()> {
+pub(super) async fn kill_daemons(run: &ScaleRun<'_>, kills: &[(Daemon, Duration)]) -> Result<()> {
     let start = Instant::now();
     for &(daemon, after) in kills {
         sleep_until(start + after).await;
@@ -47,7 +47,7 @@ pub(super) async fn kill_daemons(run: &Run<'_>, kills: &[(Daemon, Duration)]) ->
     Ok(())
 }
 
-async fn measure_kill(run: &Run<'_>, daemon: Daemon) -> Result<Kill> {
+async fn measure_kill(run: &ScaleRun<'_>, daemon: Daemon) -> Result<KillRecovery> {
     let before = counters(run).await?;
     let not_ready_before = run.record.borrow().not_ready.len();
     let client = run.plane.client(ApiServer);
@@ -89,7 +89,7 @@ async fn measure_kill(run: &Run<'_>, daemon: Daemon) -> Result<Kill> {
     }
     let counted = counters(run).await?.since(&before);
     let is_separate = run.plane.options.node_mode == NodeMode::Separate;
-    Ok(Kill {
+    Ok(KillRecovery {
         daemon,
         at_seconds: rounded(killed),
         seconds_until_writable: rounded(writable - killed),
@@ -104,7 +104,7 @@ async fn measure_kill(run: &Run<'_>, daemon: Daemon) -> Result<Kill> {
 }
 
 /// Reads the counters, and retries while the scheduler or controller manager is restarting after an outage.
-async fn counters(run: &Run<'_>) -> Result<Counters> {
+async fn counters(run: &ScaleRun<'_>) -> Result<Counters> {
     let retrying = async {
         loop {
             if let Ok(counters) = run.plane.counters().await {
@@ -117,7 +117,7 @@ async fn counters(run: &Run<'_>) -> Result<Counters> {
 }
 
 /// Returns the time from which all nodes have stayed healthy.
-async fn nodes_recovered_at(run: &Run<'_>) -> f64 {
+async fn nodes_recovered_at(run: &ScaleRun<'_>) -> f64 {
     let mut since = None;
     loop {
         let is_healthy = run.plane.nodes_are_healthy().await;
@@ -135,7 +135,7 @@ pub(super) fn not_ready_nodes(watched: usize, counted: &Counters) -> u64 {
 }
 
 /// Records the nodes that the node lifecycle controller marks as unreachable. Never returns.
-pub(super) async fn watch_nodes(run: &Run<'_>) -> Result<()> {
+pub(super) async fn watch_nodes(run: &ScaleRun<'_>) -> Result<()> {
     let client = run.plane.client(ApiServer);
     let record = |node: &Object| {
         if node.condition_is("Ready", "Unknown") {
@@ -151,11 +151,11 @@ pub(super) async fn watch_nodes(run: &Run<'_>) -> Result<()> {
 }
 
 /// Restarts daemons that exit, for example after losing their Lease. Returns only with an error.
-pub(super) async fn supervise(run: &Run<'_>) -> Result<()> {
+pub(super) async fn supervise(run: &ScaleRun<'_>) -> Result<()> {
     loop {
         sleep(SECOND).await;
         run.plane.check_hollow_and_memory()?;
-        let Some((daemon, error)) = run.plane.exited() else { continue };
+        let Some((daemon, error)) = run.plane.exited_daemon() else { continue };
         let at = rounded(run.now());
         println!("{}", json!({"bench": "exit", "daemon": daemon, "at_seconds": at, "error": error.to_string()}));
         let exits = &mut run.record.borrow_mut().exits;

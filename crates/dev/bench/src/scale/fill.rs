@@ -10,7 +10,7 @@ use serde_json::json;
 use tokio::time::timeout;
 
 use super::durability::write;
-use super::{Phase, Run, STARTUP_APP};
+use super::{Phase, STARTUP_APP, ScaleRun};
 use crate::control_plane::requests::{DEPLOYMENTS, deployments_in, post, service};
 use crate::control_plane::watch::Object;
 use crate::control_plane::{HEARTBEAT_SECONDS, WRITERS, rounded};
@@ -25,19 +25,19 @@ const BATCH_TIMEOUT: Duration = Duration::from_secs(600);
 const PREDICT_AFTER_SECONDS: f64 = 180.0;
 
 /// Adds nodes and Deployments up to these totals. Only the first call creates Services.
-pub(super) async fn grow(run: &Run<'_>, nodes: usize, pods: usize, services: usize) -> Result<()> {
+pub(super) async fn grow(run: &ScaleRun<'_>, nodes: usize, pods: usize, services: usize) -> Result<()> {
     let filling = timeout(run.timeout(), Box::pin(add_objects(run, nodes, pods, services)));
     filling.await.context("timed out filling the cluster")?
 }
 
-async fn add_objects(run: &Run<'_>, nodes: usize, pods: usize, services: usize) -> Result<()> {
+async fn add_objects(run: &ScaleRun<'_>, nodes: usize, pods: usize, services: usize) -> Result<()> {
     let (plane, replicas) = (&run.plane, run.settings.replicas);
     let added = run.deployments()..pods.div_ceil(replicas);
-    run.enter(Phase::Nodes);
+    run.enter_phase(Phase::Nodes);
     let namespaces = assign_namespaces(&mut run.namespaces.borrow_mut(), added.len(), replicas);
     plane.create_namespaces(namespaces).await?;
     if added.start == 0 {
-        plane.api.send_each(plane.options.pod_shape.dependencies("default", STARTUP_APP)).await?;
+        plane.api.send_sequentially(plane.options.pod_shape.dependencies("default", STARTUP_APP)).await?;
         // Nodes that start afterwards list the Services once, which is cheaper than an event for each.
         let requests = (0..services).map(|n| service(run.namespace_of(n % added.end), n, n % added.end));
         let writes = stream::iter(requests).map(|request| write(run, &plane.api, request));
@@ -48,7 +48,7 @@ async fn add_objects(run: &Run<'_>, nodes: usize, pods: usize, services: usize) 
     let (seconds, hollow) = (rounded(run.now() - started), plane.node_settings().await?);
     println!("{}", json!({"bench": "nodes", "nodes": nodes, "seconds": seconds, "hollow": hollow}));
 
-    run.enter(Phase::Pods);
+    run.enter_phase(Phase::Pods);
     let started = run.now();
     deploy(run, added.clone()).await?;
     let (seconds, pods) = (run.now() - started, plane.api.count("/api/v1/pods").await?);
@@ -68,7 +68,7 @@ pub(super) fn assign_namespaces(assigned: &mut Vec<usize>, deployments: usize, r
     first..first + count
 }
 
-async fn deploy(run: &Run<'_>, all: Range<usize>) -> Result<()> {
+async fn deploy(run: &ScaleRun<'_>, all: Range<usize>) -> Result<()> {
     let (size, started) = (PODS_PER_BATCH.div_ceil(run.settings.replicas), run.now());
     let batches = all.clone().step_by(size).map(|first| first..all.end.min(first + size));
     let batches = stream::iter(batches).map(|batch| timeout(BATCH_TIMEOUT, deploy_batch(run, batch)));
@@ -88,11 +88,11 @@ async fn deploy(run: &Run<'_>, all: Range<usize>) -> Result<()> {
 }
 
 /// Returns the number of Deployments, once they are available.
-async fn deploy_batch(run: &Run<'_>, batch: Range<usize>) -> Result<usize> {
+async fn deploy_batch(run: &ScaleRun<'_>, batch: Range<usize>) -> Result<usize> {
     let (api, shape) = (&run.plane.api, run.plane.options.pod_shape);
     let create = async |n: usize| {
         let namespace = run.namespace_of(n);
-        api.send_each(shape.dependencies(&format!("bench-{namespace}"), &format!("web-{n}"))).await?;
+        api.send_sequentially(shape.dependencies(&format!("bench-{namespace}"), &format!("web-{n}"))).await?;
         let mut deployment = shape.deployment(n, run.settings.replicas);
         deployment["metadata"]["labels"]["bench"] = batch.start.to_string().into();
         write(run, api, post(deployments_in(namespace), &deployment)).await

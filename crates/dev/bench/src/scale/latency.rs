@@ -18,7 +18,7 @@ const POD_STARTUP_MS: u32 = 5_000;
 /// A kind of request that the benchmark sends at a fixed rate.
 #[derive(Debug, Clone, Copy, PartialEq, Serialize)]
 #[serde(rename_all = "kebab-case")]
-pub enum Probe {
+pub enum ProbeRequest {
     PatchDeployment,
     CreateConfigMap,
     GetDeployment,
@@ -29,7 +29,7 @@ pub enum Probe {
 }
 
 pub struct Request {
-    pub probe: Probe,
+    pub probe: ProbeRequest,
     pub time: Range<f64>,
     pub error: Option<String>,
 }
@@ -38,7 +38,7 @@ pub fn overlaps(outages: &[Range<f64>], time: &Range<f64>) -> bool {
     outages.iter().any(|outage| time.start <= outage.end && outage.start <= time.end)
 }
 
-impl Probe {
+impl ProbeRequest {
     pub const ALL: [Self; 6] = [
         Self::PatchDeployment,
         Self::CreateConfigMap,
@@ -58,7 +58,7 @@ impl Probe {
     }
 
     /// Counts the requests outside the outages that failed or reached the limit.
-    pub fn missed(self, requests: &[Request], outages: &[Range<f64>]) -> usize {
+    pub fn count_slo_misses(self, requests: &[Request], outages: &[Range<f64>]) -> usize {
         let counted = requests.iter().filter(|request| request.probe == self && !overlaps(outages, &request.time));
         counted
             .filter(|it| it.error.is_some() || (it.time.end - it.time.start) * 1e3 >= f64::from(self.limit_ms()))
@@ -140,7 +140,7 @@ mod tests {
 
     #[test]
     fn only_outages_excuse_slow_and_failed_requests() {
-        let (probe, outages) = (Probe::GetDeployment, [10.0..20.0, 50.0..60.0]);
+        let (probe, outages) = (ProbeRequest::GetDeployment, [10.0..20.0, 50.0..60.0]);
         for (time, error, ok) in [
             (9.0..21.0, None, true),
             (19.0..25.0, Some("refused"), true),
@@ -149,7 +149,7 @@ mod tests {
         ] {
             let fast = Request { probe, time: 0.0..0.5, error: None };
             let requests = [fast, Request { probe, time, error: error.map(String::from) }];
-            assert_eq!(probe.missed(&requests, &outages), usize::from(!ok));
+            assert_eq!(probe.count_slo_misses(&requests, &outages), usize::from(!ok));
             let line = probe.check(&requests, &outages);
             assert_eq!(line["ok"], ok, "{line}");
         }

@@ -24,8 +24,8 @@ use serde::Serialize;
 use serde_json::{Value, json};
 use tokio::time::Instant;
 
-use self::durability::Acknowledged;
-use self::report::{Record, require_passed};
+use self::durability::AcknowledgedWrites;
+use self::report::{RunMeasurements, require_passed};
 use crate::control_plane::{
     ControlPlane, Daemon, Distribution, MAX_PODS_PER_NODE, NodeMode, Options, PerDaemon, PodShape, SECOND, positive,
     rounded,
@@ -138,7 +138,7 @@ enum Phase {
 }
 
 /// State shared by the tasks of a run, which all run on one thread.
-struct Run<'a> {
+struct ScaleRun<'a> {
     plane: ControlPlane,
     settings: &'a Settings,
     /// The number of each Deployment's namespace.
@@ -147,11 +147,11 @@ struct Run<'a> {
     started_rollouts: Cell<usize>,
     started: Instant,
     phase: Cell<Phase>,
-    acknowledged: RefCell<Acknowledged>,
-    record: RefCell<Record>,
+    acknowledged: RefCell<AcknowledgedWrites>,
+    record: RefCell<RunMeasurements>,
 }
 
-impl<'a> Run<'a> {
+impl<'a> ScaleRun<'a> {
     async fn start(distribution: &Distribution, options: &Options, settings: &'a Settings, name: &str) -> Result<Self> {
         Self::start_from(None, distribution, options, settings, name).await
     }
@@ -167,7 +167,7 @@ impl<'a> Run<'a> {
         let ttl = format!("--event-ttl={}s", settings.event_ttl_seconds);
         let flags = [(Daemon::Store, quota.as_str()), (Daemon::ApiServer, ttl.as_str())];
         let plane = Box::pin(ControlPlane::start_from(saved, distribution, options, name, &flags)).await?;
-        let record = Record { quota_bytes: plane.store_quota_bytes().await?, ..Record::default() };
+        let record = RunMeasurements { quota_bytes: plane.store_quota_bytes().await?, ..RunMeasurements::default() };
         Ok(Self {
             plane,
             settings,
@@ -182,7 +182,7 @@ impl<'a> Run<'a> {
     }
 
     /// Runs `work` while sampling the daemons, restarting those that exit, and watching for NotReady nodes.
-    async fn monitored(&self, work: impl Future<Output = Result<()>>) -> Result<()> {
+    async fn run_monitored(&self, work: impl Future<Output = Result<()>>) -> Result<()> {
         tokio::select! {
             result = work => result,
             failed = Box::pin(sampler::run(self)) => failed,
@@ -208,7 +208,7 @@ impl<'a> Run<'a> {
         self.started.elapsed().as_secs_f64()
     }
 
-    fn enter(&self, phase: Phase) {
+    fn enter_phase(&self, phase: Phase) {
         self.phase.set(phase);
         println!("{}", json!({"bench": "phase", "phase": phase, "at_seconds": rounded(self.now())}));
     }
@@ -223,8 +223,8 @@ pub async fn run(flags: Flags) -> Result<()> {
         pods + pods / 4 < nodes * MAX_PODS_PER_NODE,
         "{pods} pods and their rollouts do not fit on --nodes={nodes}"
     );
-    let distribution = Distribution::examine(flags.peer.as_ref().unwrap_or(&flags.options.bin))?;
-    let machine = flags.options.examine()?;
+    let distribution = Distribution::from_directory(flags.peer.as_ref().unwrap_or(&flags.options.bin))?;
+    let machine = flags.options.check_environment()?;
     let setup = json!({"bench": "setup", "machine": machine, "sizes": sizes, "options": flags.options,
         "daemons": distribution});
     println!("{setup}");
@@ -238,10 +238,10 @@ async fn measure(flags: &Flags, distribution: &Distribution) -> Result<()> {
     let Flags { sizes, options, .. } = flags;
     let run = match &flags.from_store {
         Some(dir) => Box::pin(saved::resume(flags, distribution, dir)).await?,
-        None => Run::start(distribution, options, &sizes.settings, "scale").await?,
+        None => ScaleRun::start(distribution, options, &sizes.settings, "scale").await?,
     };
     let duration = Duration::from_secs(sizes.seconds);
-    let kills = faults::plan(&run, duration / 10, duration / 5);
+    let kills = faults::kill_schedule(&run, duration / 10, duration / 5);
     let plan =
         Churn { duration, rate: sizes.rate, list_period: 2 * SECOND, kills, ends_early: !sizes.settings.keep_going };
     let phases = async {
@@ -250,14 +250,14 @@ async fn measure(flags: &Flags, distribution: &Distribution) -> Result<()> {
         }
         Box::pin(churn::run(&run, &plan)).await
     };
-    let outcome = run.monitored(Box::pin(phases)).await;
+    let outcome = run.run_monitored(Box::pin(phases)).await;
 
     // An aborted run still reports what it has measured.
     let is_minimal = options.pod_shape == PodShape::Minimal && options.node_mode == NodeMode::Shared;
     let limit = flags.memory_limit_mib.or(is_minimal.then_some(MINIMAL_LOAD_MEMORY_LIMIT_MIB));
     let record = run.record.borrow();
     let mut checks = record.checks();
-    checks.extend([record.memory(limit), record.memory_growth(sizes.settings.event_ttl_seconds as f64)]);
+    checks.extend([record.memory_check(limit), record.memory_growth(sizes.settings.event_ttl_seconds as f64)]);
     checks.iter().for_each(|line| println!("{line}"));
     println!("{}", log_lines(&run.plane)?);
     let (outcome, mut summary) = (outcome.and_then(|()| require_passed(&checks)), record.summary());

@@ -7,7 +7,7 @@ use anyhow::{Result, ensure};
 use serde::Serialize;
 use serde_json::{Value, json};
 
-use super::latency::{Histograms, Probe, Request, overlaps};
+use super::latency::{Histograms, ProbeRequest, Request, overlaps};
 use crate::control_plane::{Daemon, PerDaemon, mib, rounded};
 
 /// Events share store leases, so they can outlive their TTL by this long.
@@ -43,7 +43,7 @@ impl Sample {
 
 /// The recovery after one daemon was killed. Hollow nodes that share a connection report no counters.
 #[derive(Serialize)]
-pub struct Kill {
+pub struct KillRecovery {
     pub daemon: Daemon,
     pub at_seconds: f64,
     pub seconds_until_writable: f64,
@@ -67,13 +67,13 @@ pub fn require_passed(checks: &[Value]) -> Result<()> {
 
 /// Times are seconds since the control plane became ready.
 #[derive(Default)]
-pub struct Record {
+pub struct RunMeasurements {
     pub quota_bytes: u64,
     /// The period in which rollouts are started.
     pub window: Range<f64>,
     /// From each kill to the end of its recovery period.
     pub outages: Vec<Range<f64>>,
-    pub kills: Vec<Kill>,
+    pub kills: Vec<KillRecovery>,
     /// The UIDs of the nodes that were seen NotReady.
     pub not_ready: HashSet<String>,
     /// The Deployment and the time of each accepted rollout.
@@ -87,9 +87,9 @@ pub struct Record {
     pub lines: Vec<Value>,
 }
 
-impl Record {
+impl RunMeasurements {
     /// Starts the period of rollouts. Nodes that were NotReady during the fill have been reported with it.
-    pub fn begin(&mut self, now: f64) {
+    pub fn begin_rollouts(&mut self, now: f64) {
         self.window = now..f64::INFINITY;
         self.not_ready.clear();
     }
@@ -97,8 +97,8 @@ impl Record {
     /// Returns all checks except those of memory.
     pub fn checks(&self) -> Vec<Value> {
         let mut lines = self.histograms.checks();
-        lines.extend(Probe::ALL.map(|probe| probe.check(&self.requests, &self.outages)));
-        lines.extend([self.store(), self.exits()]);
+        lines.extend(ProbeRequest::ALL.map(|probe| probe.check(&self.requests, &self.outages)));
+        lines.extend([self.store_size_check(), self.daemon_exit_check()]);
         lines.extend_from_slice(&self.lines);
         lines
     }
@@ -119,7 +119,7 @@ impl Record {
     }
 
     /// Returns each process's mean CPU use during the rollouts. A restart resets its CPU time.
-    fn cores(&self) -> BTreeMap<&str, f64> {
+    fn mean_cpu_cores(&self) -> BTreeMap<&str, f64> {
         let (samples, mut cores) = (self.samples_in(self.window.clone()), BTreeMap::<&str, f64>::new());
         let [first, .., last] = samples[..] else { return cores };
         for pair in samples.windows(2) {
@@ -133,13 +133,14 @@ impl Record {
 
     /// Returns the figures by which two runs are compared.
     pub fn summary(&self) -> Value {
-        let ([resident, anonymous], cores) = (self.mean_memory(self.window.clone()).map(rounded), self.cores());
+        let ([resident, anonymous], cores) =
+            (self.mean_memory(self.window.clone()).map(rounded), self.mean_cpu_cores());
         let generator = cores.get("hollow").zip(cores.get("client")).map(|(hollow, client)| rounded(hollow + client));
         json!({"mean_mib": resident, "mean_anonymous_mib": anonymous, "peak_mib": self.peak(|it| Some(it.total_mib())),
             "cores": cores, "load_generator_cores": generator, "kills": self.kills})
     }
 
-    pub fn memory(&self, limit_mib: Option<u32>) -> Value {
+    pub fn memory_check(&self, limit_mib: Option<u32>) -> Value {
         let total = self.peak(|sample| Some(sample.total_mib()));
         let daemons = self.samples.first().into_iter().flat_map(|sample| sample.peak_memory_mib.keys());
         let each = daemons.map(|daemon| (*daemon, self.peak(|sample| sample.peak_memory_mib.get(daemon).copied())));
@@ -175,7 +176,7 @@ impl Record {
             "ok": growth.iter().all(|growth| *growth <= MAX_MEMORY_GROWTH)})
     }
 
-    fn store(&self) -> Value {
+    fn store_size_check(&self) -> Value {
         let (in_use, quota) = (self.peak(|sample| sample.store_in_use_mib), mib(self.quota_bytes));
         let alarm = self.samples.iter().any(|sample| sample.store_full);
         json!({"bench": "store", "peak_mib": self.peak(|sample| sample.store_mib), "peak_in_use_mib": in_use,
@@ -183,7 +184,7 @@ impl Record {
     }
 
     /// Only a leader may exit, and only during an outage, when it cannot renew its Lease.
-    fn exits(&self) -> Value {
+    fn daemon_exit_check(&self) -> Value {
         let is_expected = |&(daemon, at): &(Daemon, f64)| {
             matches!(daemon, Daemon::ControllerManager | Daemon::Scheduler) && overlaps(&self.outages, &(at..at))
         };
@@ -195,7 +196,7 @@ impl Record {
 mod tests {
     use super::*;
 
-    fn record(values: [u32; 6]) -> Record {
+    fn record(values: [u32; 6]) -> RunMeasurements {
         let sample = |(n, value): (usize, u32)| Sample {
             at_seconds: 105.0 + 10.0 * n as f64,
             memory_mib: [(Daemon::Store, value.into()), (Daemon::Scheduler, value.into())].into(),
@@ -205,20 +206,25 @@ mod tests {
             ..Sample::default()
         };
         let samples = values.into_iter().enumerate().map(sample).collect();
-        Record { quota_bytes: 2 << 30, window: 100.0..160.0, samples, ..Record::default() }
+        RunMeasurements { quota_bytes: 2 << 30, window: 100.0..160.0, samples, ..RunMeasurements::default() }
     }
 
     #[test]
     fn memory_and_store_checks_fail_at_their_limits_and_without_data() {
-        let ok = |record: Record| {
-            [record.memory(Some(3072)), record.memory_growth(300.0), record.store()].map(|it| it["ok"] == true)
+        let ok = |record: RunMeasurements| {
+            [record.memory_check(Some(3072)), record.memory_growth(300.0), record.store_size_check()]
+                .map(|it| it["ok"] == true)
         };
         assert_eq!(ok(record([10, 50, 100, 100, 100, 104])), [true, true, true]);
         assert_eq!(ok(record([200, 200, 100, 102, 104, 106])), [true, false, true]);
         assert_eq!(ok(record([1536, 1, 1, 1, 1, 1])), [false, true, true]);
         assert_eq!(ok(record([2048, 1, 1, 1, 1, 1])), [false, true, false]);
-        assert_eq!(ok(Record::default()), [false; 3]);
-        assert!(Record::default().memory_growth(300.0)["error"].as_str().is_some_and(|why| why.contains("--seconds")));
+        assert_eq!(ok(RunMeasurements::default()), [false; 3]);
+        assert!(
+            RunMeasurements::default().memory_growth(300.0)["error"]
+                .as_str()
+                .is_some_and(|why| why.contains("--seconds"))
+        );
     }
 
     #[test]
@@ -234,7 +240,11 @@ mod tests {
             let mib = PerDaemon::from([(Daemon::Store, f64::from(seconds.min(360)))]);
             Sample { at_seconds: seconds.into(), memory_mib: mib.clone(), anonymous_mib: mib, ..Sample::default() }
         };
-        let record = Record { window: 0.0..600.0, samples: (0..600).map(sample).collect(), ..Record::default() };
+        let record = RunMeasurements {
+            window: 0.0..600.0,
+            samples: (0..600).map(sample).collect(),
+            ..RunMeasurements::default()
+        };
         for (ttl, expired, ok) in [(300.0, true, true), (60.0, true, false), (3600.0, false, false)] {
             let line = record.memory_growth(ttl);
             assert_eq!((line["events_expired"].as_bool(), line["ok"].as_bool()), (Some(expired), Some(ok)), "{line}");
@@ -246,8 +256,12 @@ mod tests {
         for (daemon, at, ok) in
             [(Daemon::Scheduler, 1.5, true), (Daemon::Scheduler, 3.0, false), (Daemon::Store, 1.5, false)]
         {
-            let record = Record { outages: vec![1.0..2.0, 4.0..5.0], exits: vec![(daemon, at)], ..Record::default() };
-            assert_eq!(record.exits()["ok"], ok);
+            let record = RunMeasurements {
+                outages: vec![1.0..2.0, 4.0..5.0],
+                exits: vec![(daemon, at)],
+                ..RunMeasurements::default()
+            };
+            assert_eq!(record.daemon_exit_check()["ok"], ok);
         }
     }
 }

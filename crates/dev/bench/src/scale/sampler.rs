@@ -8,7 +8,7 @@ use tokio::time::{MissedTickBehavior, interval, timeout};
 
 use super::latency::{Histograms, overlaps};
 use super::report::Sample;
-use super::{Phase, Run};
+use super::{Phase, ScaleRun};
 use crate::control_plane::{Daemon, PerDaemon, mib, rounded};
 use crate::process::Usage;
 
@@ -16,7 +16,7 @@ use crate::process::Usage;
 const SCRAPE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Prints and records samples. Returns only with an error, such as the store reaching its quota.
-pub(super) async fn run(run: &Run<'_>) -> Result<()> {
+pub(super) async fn run(run: &ScaleRun<'_>) -> Result<()> {
     let mut ticks = interval(Duration::from_secs(run.settings.sample_seconds));
     ticks.set_missed_tick_behavior(MissedTickBehavior::Skip);
     let (client, mut previous) = (run.plane.client(Daemon::ApiServer), None);
@@ -45,7 +45,7 @@ async fn scrape<T>(request: impl Future<Output = Result<T>>) -> Option<T> {
     timeout(SCRAPE_TIMEOUT, request).await.ok()?.ok()
 }
 
-async fn sample(run: &Run<'_>) -> Result<()> {
+async fn sample(run: &ScaleRun<'_>) -> Result<()> {
     // This fails while a daemon that has exited waits for its restart.
     let (Ok(usage), Ok(anonymous_mib)) = (run.plane.usage(), run.plane.anonymous_mib()) else { return Ok(()) };
     let (at, hollow_cpu, client_cpu) = (run.now(), run.plane.hollow_cpu(), Usage::of(std::process::id())?.cpu);

@@ -20,7 +20,7 @@ use scheduling::{NodeInfo, PodInfo};
 use serde_json::{Value, json};
 
 use crate::growth::{self, Point};
-use loads::{LOADS, Load, Pods, scaled};
+use loads::{LOADS, PodBatch, Workload, scaled_to_nodes};
 
 /// Benchmark scheduler throughput in pods per second
 #[derive(Debug, Parser)]
@@ -43,14 +43,14 @@ pub struct Flags {
 /// With churn, a node and an unschedulable pod are added or removed after this many decisions.
 const CHURN_INTERVAL: usize = 100;
 
-struct Measured {
+struct WorkloadResult {
     pods: usize,
     bound: usize,
     elapsed: Duration,
     slowest: Duration,
 }
 
-impl Measured {
+impl WorkloadResult {
     fn rate(&self) -> f64 {
         self.pods as f64 / self.elapsed.as_secs_f64()
     }
@@ -73,7 +73,7 @@ pub fn run(flags: &Flags) -> anyhow::Result<()> {
 }
 
 /// Prints the row of the table; returns the same as JSON.
-fn report(load: &Load, nodes: usize, measured: &Measured) -> Value {
+fn report(load: &Workload, nodes: usize, measured: &WorkloadResult) -> Value {
     let (name, pods, rate) = (load.name, measured.pods, measured.rate());
     let threshold = load.threshold.filter(|_| nodes == loads::NODES);
     let ratio = threshold.map(|threshold| (rate / threshold * 10.0).round() / 10.0);
@@ -86,7 +86,7 @@ fn report(load: &Load, nodes: usize, measured: &Measured) -> Value {
     })
 }
 
-fn measure(load: &Load, nodes: usize, seed: u64) -> anyhow::Result<Measured> {
+fn measure(load: &Workload, nodes: usize, seed: u64) -> anyhow::Result<WorkloadResult> {
     let config = Config::load(None, Default::default())?;
     let mut core = Core::new(config.profiles, config.backoff, seed, Metrics::new(&Registry::default()));
     let now = Instant::now();
@@ -94,10 +94,10 @@ fn measure(load: &Load, nodes: usize, seed: u64) -> anyhow::Result<Measured> {
         core.node_changed(&node(index)?, now);
     }
     // The initial pods are scheduled the same way, but not measured.
-    schedule_all(&mut core, pods("before", scaled(load.before, nodes))?, None, now)?;
-    let unschedulable = PodInfo { priority: loads::HIGH, ..pods("stranger", (1, loads::too_large))?.remove(0) };
+    schedule_all(&mut core, pods("before", scaled_to_nodes(load.before, nodes))?, None, now)?;
+    let unschedulable = PodInfo { priority: loads::HIGH, ..pods("stranger", (1, loads::oversized_pod))?.remove(0) };
     let churn = load.churns.then_some((node(nodes)?, Arc::new(unschedulable)));
-    schedule_all(&mut core, pods("pod", scaled(load.measured, nodes))?, churn, now)
+    schedule_all(&mut core, pods("pod", scaled_to_nodes(load.measured, nodes))?, churn, now)
 }
 
 /// Schedules until no pod can make progress. The clock does not advance, because an idle scheduler waits for no
@@ -107,16 +107,16 @@ fn schedule_all(
     pods: Vec<PodInfo>,
     churn: Option<(NodeInfo, Arc<PodInfo>)>,
     now: Instant,
-) -> anyhow::Result<Measured> {
-    let mut measured = Measured { pods: pods.len(), bound: 0, elapsed: Duration::ZERO, slowest: Duration::ZERO };
+) -> anyhow::Result<WorkloadResult> {
+    let mut measured = WorkloadResult { pods: pods.len(), bound: 0, elapsed: Duration::ZERO, slowest: Duration::ZERO };
     let started = Instant::now();
     pods.into_iter().for_each(|pod| core.pod_changed(Arc::new(pod), now));
     for decisions in 0.. {
         if let Some((node, pod)) = churn.as_ref().filter(|_| decisions % CHURN_INTERVAL == 0) {
-            add_or_remove(core, node, pod, now);
+            toggle_churn_objects(core, node, pod, now);
         }
         let begun = Instant::now();
-        let effect = core.step(now);
+        let effect = core.run_next_cycle(now);
         measured.slowest = measured.slowest.max(begun.elapsed());
         match effect {
             Some(Effect::Bind(binding)) => {
@@ -128,10 +128,10 @@ fn schedule_all(
             None => break,
         }
     }
-    Ok(Measured { elapsed: started.elapsed(), ..measured })
+    Ok(WorkloadResult { elapsed: started.elapsed(), ..measured })
 }
 
-fn add_or_remove(core: &mut Core, node: &NodeInfo, pod: &Arc<PodInfo>, now: Instant) {
+fn toggle_churn_objects(core: &mut Core, node: &NodeInfo, pod: &Arc<PodInfo>, now: Instant) {
     if core.snapshot.node(&node.name).is_some() {
         core.node_deleted(&node.name, now);
         core.pod_deleted(pod, now);
@@ -158,7 +158,7 @@ fn node(index: usize) -> anyhow::Result<NodeInfo> {
     Ok(NodeInfo::new(&serde_json::from_value(node)?))
 }
 
-fn pods(name: &str, (count, make): Pods) -> anyhow::Result<Vec<PodInfo>> {
+fn pods(name: &str, (count, make): PodBatch) -> anyhow::Result<Vec<PodInfo>> {
     let pod = |index| {
         let mut pod = make(index);
         pod["metadata"]["name"] = json!(format!("{name}-{index}"));

@@ -8,16 +8,16 @@ use super::eventually;
 use crate::api::connection::ApiRequest;
 use crate::control_plane::ControlPlane;
 use crate::control_plane::requests::{merge_patch, post};
-use crate::versus::operator_scenarios::{SECRETS, release, upgrade};
+use crate::versus::operator_scenarios::{SECRETS, release_secret, upgrade};
 
 const CRDS: &str = "/apis/apiextensions.k8s.io/v1/customresourcedefinitions";
 /// With this many components, the store and the watch cache treat the CRD as a large object.
-const COMPONENTS: usize = 40;
+const CRD_SCHEMA_COMPONENTS: usize = 40;
 
 /// Installs operator `n`, upgrades its release, and uses its kind.
 pub(super) async fn run(plane: &ControlPlane, n: usize) -> Result<()> {
     let (api, group) = (&plane.api, format!("operator{n}.example.com"));
-    api.send(post(SECRETS, &release(n, 1, "deployed"))).await?;
+    api.send(post(SECRETS, &release_secret(n, 1, "deployed"))).await?;
     api.send(post(CRDS, &crd(&group))).await?;
     let stacks = format!("/apis/{group}/v1/stacks");
     let stack = json!({"apiVersion": format!("{group}/v1"), "kind": "Stack", "metadata": {"name": "main"},
@@ -27,7 +27,7 @@ pub(super) async fn run(plane: &ControlPlane, n: usize) -> Result<()> {
     eventually(async || read_openapi(plane, &format!("apis/{group}/v1")).await).await?;
     read_openapi(plane, "api/v1").await?;
     api.send(ApiRequest::get(format!("{SECRETS}?labelSelector=name%3Dapp-{n}"))).await?;
-    api.send_each(upgrade(n, 1).into()).await?;
+    api.send_sequentially(upgrade(n, 1).into()).await?;
     api.send(ApiRequest::json(Method::DELETE, format!("{stacks}/main"), "")).await
 }
 
@@ -49,7 +49,7 @@ fn crd(group: &str) -> Value {
         }});
         (format!("component{n}"), schema)
     };
-    let spec = json!({"type": "object", "properties": (0..COMPONENTS).map(component).collect::<Value>()});
+    let spec = json!({"type": "object", "properties": (0..CRD_SCHEMA_COMPONENTS).map(component).collect::<Value>()});
     let status = json!({"type": "object", "properties": {"phase": {"type": "string"}}});
     let version = json!({"name": "v1", "served": true, "storage": true, "subresources": {"status": {}},
         "schema": {"openAPIV3Schema": {"type": "object", "properties": {"spec": spec, "status": status}}}});

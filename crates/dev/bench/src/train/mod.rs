@@ -18,7 +18,7 @@ use tokio::time::{Instant, sleep};
 use self::webhook::Webhook;
 use crate::api::connection::{ApiRequest, Connection};
 use crate::api::requests::TABLE;
-use crate::api::server::Files;
+use crate::api::server::CertificateDir;
 use crate::control_plane::Daemon::{ApiServer, Store};
 use crate::control_plane::requests::{deployments_in, list_metadata, merge_patch, post, roll_out, service};
 use crate::control_plane::watch::Object;
@@ -53,15 +53,17 @@ pub struct Flags {
 ///
 /// Fails if a request does not have its expected effect, a daemon exits, or the time runs out.
 pub async fn run(flags: Flags) -> Result<()> {
-    let distribution = Distribution::examine(&flags.options.bin)?;
-    flags.options.examine()?;
-    let dir = flags.options.temporary()?;
+    let distribution = Distribution::from_directory(&flags.options.bin)?;
+    flags.options.check_environment()?;
+    let dir = flags.options.create_temp_dir()?;
     let extra = audit_and_encryption(dir.path())?;
     let extra: Vec<_> = extra.iter().map(|flag| (ApiServer, flag.as_str())).collect();
     run_until_signal(Box::pin(async {
         let webhook = Webhook::start().await?;
         let plane = Box::pin(ControlPlane::start(&distribution, &flags.options, "train", &extra)).await?;
-        plane.supervise(Duration::from_secs(flags.timeout_seconds), Box::pin(mix(&plane, &webhook))).await?;
+        plane
+            .supervise(Duration::from_secs(flags.timeout_seconds), Box::pin(run_request_mix(&plane, &webhook)))
+            .await?;
         plane.stop().await
     }))
     .await
@@ -74,7 +76,7 @@ fn audit_and_encryption(dir: &Path) -> Result<[String; 3]> {
     let key = json!({"name": "train", "secret": ByteString(rand::random::<[u8; 32]>().into())});
     let encryption = json!({"apiVersion": "apiserver.config.k8s.io/v1", "kind": "EncryptionConfiguration",
         "resources": [{"resources": ["secrets"], "providers": [{"secretbox": {"keys": [key]}}]}]});
-    let file = |name: &str, content: Value| Files(dir).write(name, &content.to_string());
+    let file = |name: &str, content: Value| CertificateDir(dir).write(name, &content.to_string());
     Ok([
         format!("--audit-policy-file={}", file("audit.json", policy)?.display()),
         format!("--audit-log-path={}", dir.join("audit.log").display()),
@@ -82,14 +84,14 @@ fn audit_and_encryption(dir: &Path) -> Result<[String; 3]> {
     ])
 }
 
-async fn mix(plane: &ControlPlane, webhook: &Webhook) -> Result<()> {
+async fn run_request_mix(plane: &ControlPlane, webhook: &Webhook) -> Result<()> {
     // Killed daemons write no profile, so the first round only gives them something to recover.
-    Box::pin(round(plane, webhook, 0, 2)).await.context("before the restart")?;
+    Box::pin(run_round(plane, webhook, 0, 2)).await.context("before the restart")?;
     for daemon in [Store, ApiServer] {
         plane.restart(daemon)?;
         plane.wait_ready(daemon).await?;
     }
-    Box::pin(round(plane, webhook, 1, 20)).await.context("after the restart")?;
+    Box::pin(run_round(plane, webhook, 1, 20)).await.context("after the restart")?;
     for n in 0..OPERATORS {
         Box::pin(install::run(plane, n)).await.context("installing an operator")?;
     }
@@ -101,23 +103,23 @@ async fn mix(plane: &ControlPlane, webhook: &Webhook) -> Result<()> {
 }
 
 /// Adds nodes, and runs this many apps and their operator in the namespace `bench-NUMBER`.
-async fn round(plane: &ControlPlane, webhook: &Webhook, number: usize, apps: usize) -> Result<()> {
+async fn run_round(plane: &ControlPlane, webhook: &Webhook, number: usize, apps: usize) -> Result<()> {
     let (api, shape, namespace) = (&plane.api, plane.options.pod_shape, format!("bench-{number}"));
     plane.start_nodes(NODES_PER_ROUND, RENEW_SECONDS).await?;
     plane.create_namespaces(number..number + 1).await?;
     let objects = CLUSTER_OBJECTS.replace("$WEBHOOK", &webhook.address.to_string());
-    api.send_each(apply_all(&objects.replace("$CA", &json!(webhook.ca_bundle).to_string()))?).await?;
+    api.send_sequentially(apply_all(&objects.replace("$CA", &json!(webhook.ca_bundle).to_string()))?).await?;
     eventually(async || check_admission(plane, &namespace).await).await?;
-    api.send_each(apply_all(&NAMESPACE_OBJECTS.replace("$NAMESPACE", &namespace))?).await?;
+    api.send_sequentially(apply_all(&NAMESPACE_OBJECTS.replace("$NAMESPACE", &namespace))?).await?;
 
     let deployments = deployments_in(number);
     for n in 0..apps {
-        api.send_each(shape.dependencies(&namespace, &format!("web-{n}"))).await?;
-        api.send_each(vec![service(number, n, n), post(&deployments, &shape.deployment(n, REPLICAS))]).await?;
+        api.send_sequentially(shape.dependencies(&namespace, &format!("web-{n}"))).await?;
+        api.send_sequentially(vec![service(number, n, n), post(&deployments, &shape.deployment(n, REPLICAS))]).await?;
     }
     api.until(&deployments, apps, Object::is_rolled_out).await?;
     api.send_all(apps, &|n| roll_out(number, n, 1)).await?;
-    Box::pin(operator(plane, &namespace, 3 * apps)).await?;
+    Box::pin(simulate_operator(plane, &namespace, 3 * apps)).await?;
     api.until(&deployments, apps, |found| found.metadata.generation > 1 && found.is_rolled_out()).await?;
     api.until(&format!("/apis/batch/v1/namespaces/{namespace}/jobs"), 1, |job| job.has_condition("Complete")).await?;
     // The garbage collector deletes its ReplicaSets and pods.
@@ -136,7 +138,7 @@ async fn check_admission(plane: &ControlPlane, namespace: &str) -> Result<()> {
 }
 
 /// Acts like an operator: it has a ServiceAccount token, uses discovery, and manages custom resources.
-async fn operator(plane: &ControlPlane, namespace: &str, count: usize) -> Result<()> {
+async fn simulate_operator(plane: &ControlPlane, namespace: &str, count: usize) -> Result<()> {
     let (core, path) =
         (format!("/api/v1/namespaces/{namespace}"), format!("/apis/example.com/v1/namespaces/{namespace}/databases"));
     let request = json!({"apiVersion": "authentication.k8s.io/v1", "kind": "TokenRequest", "spec": {"audiences": []}});

@@ -7,14 +7,14 @@ use http::Method;
 use serde_json::{Value, json};
 use tokio::time::{Instant, sleep};
 
-use super::meter::{Snapshot, measure, quiet};
+use super::meter::{Snapshot, measure, wait_until_quiet};
 use super::report::{Figure, Figures, Row};
 use super::{Flags, NO_HEARTBEATS};
 use crate::api::connection::{ApiRequest, JSON};
 use crate::api::pods::{NAMESPACES, Pods, manifest, namespace};
 use crate::api::requests::{PROTOBUF, TABLE};
 use crate::api::server::PER_CONNECTION;
-use crate::api::watchers::{self, Watched};
+use crate::api::watchers::{self, WatchScope};
 use crate::control_plane::requests::post;
 use crate::control_plane::{ControlPlane, HEARTBEAT_SECONDS, NodeMode, PodShape, WRITERS};
 use crate::measure::median;
@@ -28,13 +28,13 @@ pub const NEW_CRD_DELAY: Duration = Duration::from_secs(6);
 pub const CRDS: &str = "/apis/apiextensions.k8s.io/v1/customresourcedefinitions";
 const ROUTES: &str = "/apis/gateway.networking.k8s.io/v1/namespaces/default/httproutes";
 
-pub async fn idle(plane: &ControlPlane, flags: &Flags) -> Result<Figures> {
+pub async fn measure_idle(plane: &ControlPlane, flags: &Flags) -> Result<Figures> {
     let start = Figure { value: plane.start_time.as_secs_f64(), details: json!({}) };
     if !flags.wants_any(&[Row::IdleCpu, Row::IdleMemory, Row::IdleAnonymousMemory]) {
         return Ok([(Row::Start, start)].into());
     }
     plane.start_nodes(1, HEARTBEAT_SECONDS).await?;
-    quiet(plane).await?;
+    wait_until_quiet(plane).await?;
     sleep(Duration::from_secs(flags.sizes.settle_seconds)).await;
     let profile = plane.record_profile(&Row::IdleCpu.name()).await?;
     let before = Snapshot::take(plane).await?;
@@ -52,7 +52,7 @@ pub fn memory(plane: &ControlPlane, resident: Row, anonymous: Row) -> Result<[(R
     Ok([(resident, Figure::total(&plane.resident_mib()?)), (anonymous, Figure::total(&plane.anonymous_mib()?))])
 }
 
-pub async fn pods(plane: &ControlPlane, flags: &Flags) -> Result<Figures> {
+pub async fn measure_pod_requests(plane: &ControlPlane, flags: &Flags) -> Result<Figures> {
     let (count, nodes) = (flags.sizes.pods, flags.sizes.pods.div_ceil(PODS_PER_NODE));
     // Pods on nodes that do not exist would be garbage collected.
     plane.start_nodes_in(NodeMode::Shared, nodes, NO_HEARTBEATS).await?;
@@ -84,7 +84,8 @@ pub async fn pods(plane: &ControlPlane, flags: &Flags) -> Result<Figures> {
     }
     if flags.wants(Row::WatchFanOut) {
         let connections = plane.api.connections(flags.sizes.watchers.div_ceil(PER_CONNECTION)).await?;
-        let mut writer = watchers::open(Watched::Same, &Pods { count }, &connections, flags.sizes.watchers).await?;
+        let mut writer =
+            watchers::open_watchers(WatchScope::Same, &Pods { count }, &connections, flags.sizes.watchers).await?;
         let deliver = async || writer[0].request().await.map(drop);
         figures.insert(Row::WatchFanOut, latency(plane, Row::WatchFanOut, FAN_OUTS, deliver).await?);
     }
@@ -100,7 +101,7 @@ async fn latency(
     count: usize,
     mut request: impl AsyncFnMut() -> Result<()>,
 ) -> Result<Figure> {
-    quiet(plane).await?;
+    wait_until_quiet(plane).await?;
     let profile = plane.record_profile(&row.name()).await?;
     let (before, mut times) = (Snapshot::take(plane).await?, Vec::new());
     for _ in 0..=count {
@@ -128,7 +129,7 @@ async fn throughput(
 }
 
 /// Each writer applies its own Deployment. A new label causes one store write and no rollout.
-pub async fn apply(plane: &ControlPlane, flags: &Flags) -> Result<Figures> {
+pub async fn measure_apply(plane: &ControlPlane, flags: &Flags) -> Result<Figures> {
     let request = |n: usize| {
         let name = format!("web-{}", n % WRITERS);
         let containers = &manifest(&name, n % WRITERS)["spec"]["containers"];

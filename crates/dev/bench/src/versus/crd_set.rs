@@ -102,7 +102,7 @@ impl Crd<'_> {
 
     /// Returns an object with only the required fields. Patterns and rules may still reject it.
     pub fn object(&self, name: &str) -> Value {
-        let mut object = minimal(&self.version()["schema"]["openAPIV3Schema"]);
+        let mut object = minimal_value(&self.version()["schema"]["openAPIV3Schema"]);
         if !object.is_object() {
             object = json!({});
         }
@@ -113,16 +113,16 @@ impl Crd<'_> {
     }
 }
 
-fn minimal(schema: &Value) -> Value {
+fn minimal_value(schema: &Value) -> Value {
     if let Some(given) = schema.get("default").or_else(|| schema["enum"].get(0)) {
         return given.clone();
     }
     match text(&schema["type"]) {
         "object" => {
             let required = schema["required"].as_array().into_iter().flatten().map(text);
-            required.map(|name| (name, minimal(&schema["properties"][name]))).collect()
+            required.map(|name| (name, minimal_value(&schema["properties"][name]))).collect()
         }
-        "array" => (0..schema["minItems"].as_u64().unwrap_or(0)).map(|_| minimal(&schema["items"])).collect(),
+        "array" => (0..schema["minItems"].as_u64().unwrap_or(0)).map(|_| minimal_value(&schema["items"])).collect(),
         "string" => "example".into(),
         "boolean" => true.into(),
         _ => 1.into(),

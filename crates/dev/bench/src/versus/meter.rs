@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 use tokio::time::{Instant, sleep};
 
 use super::report::Row;
-use crate::control_plane::events::by_reason;
+use crate::control_plane::events::count_by_reason;
 use crate::control_plane::{ControlPlane, Counters, PerDaemon, SECOND};
 use crate::cpus::CpuTimes;
 use crate::process::Usage;
@@ -20,7 +20,7 @@ const QUIET_WRITES: i64 = 5;
 const MAX_BUSY_SECONDS: usize = 30;
 const EVENTS: &str = "/api/v1/events";
 /// Above this fraction of a core, the single-threaded client may limit the result.
-const BUSY_CLIENT: f64 = 0.8;
+const BUSY_CLIENT_CORES: f64 = 0.8;
 
 /// Counters at one moment.
 pub struct Snapshot {
@@ -58,7 +58,7 @@ impl Snapshot {
     pub fn load_since(&self, before: &Self) -> Value {
         let seconds = self.seconds_since(before);
         let client = (self.client - before.client).as_secs_f64() / seconds;
-        if client > BUSY_CLIENT {
+        if client > BUSY_CLIENT_CORES {
             eprintln!("warning: the client used {client:.2} cores and may have limited this round");
         }
         let daemons: f64 = self.cpu_since(before, 1.0 / seconds).values().sum();
@@ -69,7 +69,7 @@ impl Snapshot {
 }
 
 /// Waits for a quiet period, and returns the counters at its start.
-pub async fn quiet(plane: &ControlPlane) -> Result<Snapshot> {
+pub async fn wait_until_quiet(plane: &ControlPlane) -> Result<Snapshot> {
     let (mut recent, mut without_writes) = (Vec::new(), Vec::new());
     loop {
         let now = Snapshot::take(plane).await?;
@@ -127,7 +127,7 @@ pub async fn measure(
     operations: usize,
     work: impl Future<Output = Result<()>>,
 ) -> Result<Cost> {
-    quiet(plane).await?;
+    wait_until_quiet(plane).await?;
     let (stored_before, counted_before) = (plane.api.events(EVENTS).await?, plane.counters().await?);
     // Let upstream's Go garbage collector clean up after the requests above, so that its CPU time is not measured.
     sleep(SECOND).await;
@@ -137,7 +137,7 @@ pub async fn measure(
     work.await?;
     let seconds = start.at.elapsed().as_secs_f64();
     let end = Snapshot::take(plane).await?;
-    let drained = quiet(plane).await?;
+    let drained = wait_until_quiet(plane).await?;
     profile.finish().await?;
     let (stored, counted) = (plane.api.events(EVENTS).await?, plane.counters().await?.since(&counted_before));
     let dropped = counted.dropped_events();
@@ -151,7 +151,7 @@ pub async fn measure(
         "dropped_events": dropped.contains_key("scheduler").then_some(dropped_events),
         "node_events": counted.get("events_written"), "p99_ms": p99(plane.api.take_latencies().await),
     });
-    let events = by_reason(stored).since(&by_reason(stored_before));
+    let events = count_by_reason(stored).since(&count_by_reason(stored_before));
     let mut cost = Cost { seconds, per_second: operations / seconds, cpu_ms, details, events, dropped_events };
     cost.expect_events(&[]);
     Ok(cost)

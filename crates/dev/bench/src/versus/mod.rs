@@ -188,7 +188,7 @@ const SCENARIOS: &[Scenario] = &[
     Scenario {
         name: "idle",
         rows: &[Row::Start, Row::IdleMemory, Row::IdleAnonymousMemory, Row::IdleCpu],
-        run: |plane, flags| Box::pin(api_scenarios::idle(plane, flags)),
+        run: |plane, flags| Box::pin(api_scenarios::measure_idle(plane, flags)),
     },
     Scenario {
         name: "pods",
@@ -201,7 +201,7 @@ const SCENARIOS: &[Scenario] = &[
             Row::ListTable,
             Row::WatchFanOut,
         ],
-        run: |plane, flags| Box::pin(api_scenarios::pods(plane, flags)),
+        run: |plane, flags| Box::pin(api_scenarios::measure_pod_requests(plane, flags)),
     },
     Scenario {
         name: "heartbeats",
@@ -213,7 +213,11 @@ const SCENARIOS: &[Scenario] = &[
         rows: &[Row::WatchEvent],
         run: |plane, flags| Box::pin(node_scenarios::watch_events(plane, &flags.sizes)),
     },
-    Scenario { name: "apply", rows: &[Row::Apply], run: |plane, flags| Box::pin(api_scenarios::apply(plane, flags)) },
+    Scenario {
+        name: "apply",
+        rows: &[Row::Apply],
+        run: |plane, flags| Box::pin(api_scenarios::measure_apply(plane, flags)),
+    },
     Scenario {
         name: "httproute",
         rows: &[Row::Httproute],
@@ -237,19 +241,19 @@ const SCENARIOS: &[Scenario] = &[
     Scenario {
         name: "operators",
         rows: OPERATOR_ROWS,
-        run: |plane, flags| Box::pin(operator_scenarios::operators(plane, flags)),
+        run: |plane, flags| Box::pin(operator_scenarios::measure_operator_load(plane, flags)),
     },
 ];
 
 /// Prints one JSON line per row. If a scenario fails or loses Events, the others still run and an error is returned at
 /// the end.
 pub async fn run(flags: Flags) -> Result<()> {
-    let mut sides = vec![("ours", Distribution::examine(&flags.options.bin)?)];
+    let mut sides = vec![("ours", Distribution::from_directory(&flags.options.bin)?)];
     if let Some(peer) = &flags.peer {
-        sides.push(("peer", Distribution::examine(peer)?));
+        sides.push(("peer", Distribution::from_directory(peer)?));
     }
     flags.validate()?;
-    let setup = json!({"bench": "setup", "machine": flags.options.examine()?, "sizes": flags.sizes,
+    let setup = json!({"bench": "setup", "machine": flags.options.check_environment()?, "sizes": flags.sizes,
         "ours": sides[0].1, "peer": sides.get(1).map(|side| &side.1), "options": flags.options,
         "shared_flags": SHARED_FLAGS});
     println!("{setup}");
@@ -265,7 +269,7 @@ async fn compare_all(flags: &Flags, sides: &[(&str, Distribution)]) -> Result<()
                     let comparison = Comparison::new(row, &ours, &peer);
                     println!("{}", comparison.line());
                     lossy.extend((!comparison.stored_all_events()).then(|| row.name()));
-                    bars.extend(comparison.bar(&flags.sizes));
+                    bars.extend(comparison.chart_bar(&flags.sizes));
                 }
             }
             Err(error) => {
@@ -277,7 +281,7 @@ async fn compare_all(flags: &Flags, sides: &[(&str, Distribution)]) -> Result<()
     ensure!(failed.is_empty(), "failed scenarios: {}", failed.join(", "));
     if let (Some(file), Some((_, peer))) = (&flags.chart, sides.get(1)) {
         let title = format!("Coxswain against {}: how many times better", peer.release());
-        crate::run::write(file, &crate::chart::ratios(&title, &bars))?;
+        crate::run::write(file, &crate::chart::ratio_chart(&title, &bars))?;
     }
     ensure!(
         lossy.is_empty(),

@@ -7,7 +7,7 @@ use anyhow::{Context, Result, ensure};
 use serde_json::json;
 use tokio::time::{Instant, sleep};
 
-use super::meter::{Snapshot, measure, quiet};
+use super::meter::{Snapshot, measure, wait_until_quiet};
 use super::report::{Figure, Figures, Row};
 use super::{Flags, NO_HEARTBEATS, Sizes};
 use crate::control_plane::requests::{merge_patch, post};
@@ -23,7 +23,7 @@ const DELIVERY_TIMEOUT: Duration = Duration::from_secs(60);
 const MIN_RENEWAL_SHARE: f64 = 0.8;
 
 /// Averages over a period in which nodes only send heartbeats.
-struct Period {
+struct HeartbeatUsage {
     start: Snapshot,
     end: Snapshot,
     counted: Counters,
@@ -33,7 +33,7 @@ struct Period {
     memory: [PerDaemon<f64>; 2],
 }
 
-async fn observe(plane: &ControlPlane, seconds: u64) -> Result<Period> {
+async fn observe_heartbeats(plane: &ControlPlane, seconds: u64) -> Result<HeartbeatUsage> {
     let (before, start) = (plane.node_counters().await?, Snapshot::take(plane).await?);
     let mut memory = [PerDaemon::<f64>::new(), PerDaemon::new()];
     for _ in 0..seconds {
@@ -48,7 +48,7 @@ async fn observe(plane: &ControlPlane, seconds: u64) -> Result<Period> {
     let seconds = end.seconds_since(&start);
     let counted = after.since(&before);
     let renewals_per_second = counted.get("lease_renewals") as f64 / seconds;
-    Ok(Period { counted, renewals_per_second, cores: end.cpu_since(&start, 1.0 / seconds), memory, start, end })
+    Ok(HeartbeatUsage { counted, renewals_per_second, cores: end.cpu_since(&start, 1.0 / seconds), memory, start, end })
 }
 
 fn increase(before: &PerDaemon<f64>, after: &PerDaemon<f64>, scale: f64) -> Figure {
@@ -59,13 +59,13 @@ fn increase(before: &PerDaemon<f64>, after: &PerDaemon<f64>, scale: f64) -> Figu
 pub(super) async fn heartbeats(plane: &ControlPlane, flags: &Flags) -> Result<Figures> {
     let (sizes, settle) = (&flags.sizes, Duration::from_secs(flags.sizes.settle_seconds));
     plane.start_nodes_in(NodeMode::Separate, 1, HEARTBEAT_SECONDS).await?;
-    quiet(plane).await?;
-    let idle = observe(plane, sizes.settle_seconds).await?;
+    wait_until_quiet(plane).await?;
+    let idle = observe_heartbeats(plane, sizes.settle_seconds).await?;
     plane.start_nodes_in(NodeMode::Separate, sizes.connected_nodes, HEARTBEAT_SECONDS).await?;
     plane.drain_writes().await?;
     sleep(settle).await;
     let profile = plane.record_profile(&Row::LeaseRenewal.name()).await?;
-    let busy = observe(plane, sizes.lease_seconds).await?;
+    let busy = observe_heartbeats(plane, sizes.lease_seconds).await?;
     profile.finish().await?;
 
     let (nodes, rate) = (sizes.connected_nodes as f64, busy.renewals_per_second - idle.renewals_per_second);

@@ -16,7 +16,7 @@ use tokio::time::{Instant, sleep};
 use super::Flags;
 use super::api_scenarios::{CRDS, NEW_CRD_DELAY, memory};
 use super::crd_set::{Crd, CrdSet};
-use super::meter::{Cost, measure, quiet};
+use super::meter::{Cost, measure, wait_until_quiet};
 use super::report::{Figure, Figures, Row};
 use crate::api::connection::ApiRequest;
 use crate::control_plane::ControlPlane;
@@ -24,7 +24,7 @@ use crate::control_plane::requests::{merge_patch, post};
 use crate::measure::median;
 
 /// The CRDs that follow this many are the baseline with which the cost of the last CRDs is compared.
-const EARLY_CRDS: usize = 100;
+const WARM_UP_CRDS: usize = 100;
 const DISCOVERY_INTERVAL: Duration = Duration::from_millis(20);
 /// Helm stores a release compressed. This is 100 kB in base64.
 const RELEASE_BYTES: usize = 75_000;
@@ -35,7 +35,7 @@ pub(super) const LEADERS: usize = 30;
 const RENEWALS: usize = 100;
 
 /// Each step builds on the earlier ones, so only the Helm releases can be left out.
-pub async fn operators(plane: &ControlPlane, flags: &Flags) -> Result<Figures> {
+pub async fn measure_operator_load(plane: &ControlPlane, flags: &Flags) -> Result<Figures> {
     let set = CrdSet::read(flags.crd_dir.as_deref().context("--crd-dir is not set")?)?;
     let (sizes, settle) = (&flags.sizes, Duration::from_secs(flags.sizes.settle_seconds));
     // kubectl does this before it applies the first CRD, so the built-in documents are not counted as the CRDs'.
@@ -58,20 +58,20 @@ pub async fn operators(plane: &ControlPlane, flags: &Flags) -> Result<Figures> {
     Ok(figures)
 }
 
-fn cpu(cost: Cost) -> Figure {
+fn cpu_figure(cost: Cost) -> Figure {
     Figure { value: cost.cpu_ms.values().sum(), details: cost.details }
 }
 
 /// Divides the CRDs into consecutive ranges. The second and the last have one copy of each of the `originals`.
-fn stages(originals: usize, count: usize) -> [Range<usize>; 4] {
-    let (early, late) = (EARLY_CRDS.min(count - 2 * originals), count - originals);
+fn crd_batches(originals: usize, count: usize) -> [Range<usize>; 4] {
+    let (early, late) = (WARM_UP_CRDS.min(count - 2 * originals), count - originals);
     [0..early, early..early + originals, early + originals..late, late..count]
 }
 
 /// Creates the CRDs one by one, each once the one before is in discovery, so that no server can batch its work.
 pub(super) async fn create_crds(plane: &ControlPlane, set: &CrdSet, count: usize) -> Result<Figure> {
     let (mut each, mut total) = (Vec::new(), 0.0);
-    for stage in stages(set.len(), count) {
+    for stage in crd_batches(set.len(), count) {
         if stage.is_empty() {
             each.push(0.0);
             continue;
@@ -84,7 +84,7 @@ pub(super) async fn create_crds(plane: &ControlPlane, set: &CrdSet, count: usize
             }
             Ok(())
         };
-        let cpu_ms = cpu(measure(plane, Row::CrdCreate, crds.len(), work).await?).value;
+        let cpu_ms = cpu_figure(measure(plane, Row::CrdCreate, crds.len(), work).await?).value;
         total += cpu_ms * crds.len() as f64;
         each.push(cpu_ms);
     }
@@ -115,7 +115,7 @@ fn ignore_status<T>(status: &str, result: Result<T>) -> Result<Option<T>> {
 
 /// Sends one object of each kind. A rejected one also makes the server load the schema.
 pub(super) async fn first_writes(plane: &ControlPlane, set: &CrdSet, count: usize) -> Result<Figure> {
-    quiet(plane).await?;
+    wait_until_quiet(plane).await?;
     let (mut times, mut rejected) = (Vec::new(), 0);
     for crd in (0..count).map(|n| set.get(n)) {
         let (request, started) = (post(crd.collection(), &crd.object("first")), Instant::now());
@@ -128,7 +128,7 @@ pub(super) async fn first_writes(plane: &ControlPlane, set: &CrdSet, count: usiz
 
 async fn send_measured(plane: &ControlPlane, row: Row, requests: Vec<ApiRequest>) -> Result<(Row, Figure)> {
     let work = async { plane.api.send_all(requests.len(), &|n| requests[n].clone()).await };
-    Ok((row, cpu(measure(plane, row, requests.len(), work).await?)))
+    Ok((row, cpu_figure(measure(plane, row, requests.len(), work).await?)))
 }
 
 pub(super) async fn certificates(plane: &ControlPlane, crds: &[Crd<'_>], count: usize) -> Result<[(Row, Figure); 2]> {
@@ -151,7 +151,7 @@ pub(super) async fn certificates(plane: &ControlPlane, crds: &[Crd<'_>], count: 
 }
 
 /// Creates the Lease of operator `n`.
-pub(super) async fn acquire(plane: &ControlPlane, n: usize) -> Result<Value> {
+pub(super) async fn create_lease(plane: &ControlPlane, n: usize) -> Result<Value> {
     let name = format!("operator-{n}");
     let lease = json!({"metadata": {"name": name}, "spec": {"holderIdentity": name, "leaseDurationSeconds": 15}});
     plane.api.read(post(LEASES, &lease)).await
@@ -166,14 +166,14 @@ pub(super) async fn renew(plane: &ControlPlane, mut lease: Value) -> Result<Valu
 /// Renews without pauses, because background writes would count towards the other rows.
 async fn leader_renewals(plane: &ControlPlane) -> Result<Figure> {
     let lead = async |n: usize| {
-        let mut lease = acquire(plane, n).await?;
+        let mut lease = create_lease(plane, n).await?;
         for _ in 1..RENEWALS {
             lease = renew(plane, lease).await?;
         }
         anyhow::Ok(())
     };
     let work = async { try_join_all((0..LEADERS).map(&lead)).await.map(drop) };
-    Ok(cpu(measure(plane, Row::LeaderRenewal, LEADERS * RENEWALS, work).await?))
+    Ok(cpu_figure(measure(plane, Row::LeaderRenewal, LEADERS * RENEWALS, work).await?))
 }
 
 /// Reads the index, and then the OpenAPI v3 document of each group so many times, with gzip.
@@ -190,14 +190,14 @@ async fn openapi(plane: &ControlPlane, set: &CrdSet, count: usize, row: Row, rea
         }
         Ok(())
     };
-    Ok(cpu(measure(plane, row, versions.len() * reads, work).await?))
+    Ok(cpu_figure(measure(plane, row, versions.len() * reads, work).await?))
 }
 
 fn release_name(n: usize, version: usize) -> String {
     format!("sh.helm.release.v1.app-{n}.v{version}")
 }
 
-pub(crate) fn release(n: usize, version: usize, status: &str) -> Value {
+pub(crate) fn release_secret(n: usize, version: usize, status: &str) -> Value {
     let mut data = vec![0; RELEASE_BYTES];
     StdRng::seed_from_u64((2 * n + version) as u64).fill_bytes(&mut data);
     let labels = json!({"owner": "helm", "name": format!("app-{n}"), "status": status, "version": version.to_string()});
@@ -208,12 +208,12 @@ pub(crate) fn release(n: usize, version: usize, status: &str) -> Value {
 /// Adds the version after `from`, marks that as superseded, and deletes it as if the history were full.
 pub(crate) fn upgrade(n: usize, from: usize) -> [ApiRequest; 3] {
     let old = format!("{SECRETS}/{}", release_name(n, from));
-    let superseded = ApiRequest::json(Method::PUT, &old, release(n, from, "superseded").to_string());
-    [post(SECRETS, &release(n, from + 1, "deployed")), superseded, ApiRequest::json(Method::DELETE, old, "")]
+    let superseded = ApiRequest::json(Method::PUT, &old, release_secret(n, from, "superseded").to_string());
+    [post(SECRETS, &release_secret(n, from + 1, "deployed")), superseded, ApiRequest::json(Method::DELETE, old, "")]
 }
 
 async fn helm_releases(plane: &ControlPlane, count: usize) -> Result<[(Row, Figure); 2]> {
-    let installs = (0..count).map(|n| post(SECRETS, &release(n, 1, "deployed"))).collect();
+    let installs = (0..count).map(|n| post(SECRETS, &release_secret(n, 1, "deployed"))).collect();
     let created = send_measured(plane, Row::SecretCreate, installs).await?;
     let mut steps = [Vec::new(), Vec::new(), Vec::new()];
     for requests in (0..count).map(|n| upgrade(n, 1)) {
@@ -225,7 +225,7 @@ async fn helm_releases(plane: &ControlPlane, count: usize) -> Result<[(Row, Figu
         }
         Ok(())
     };
-    let upgraded = cpu(measure(plane, Row::HelmUpgrade, count, work).await?);
+    let upgraded = cpu_figure(measure(plane, Row::HelmUpgrade, count, work).await?);
     let found = plane.api.count(SECRETS).await?;
     ensure!(found == count, "expected {count} Secrets after the upgrades, but {found} exist");
     Ok([created, (Row::HelmUpgrade, upgraded)])
@@ -237,7 +237,7 @@ mod tests {
 
     #[test]
     fn the_early_and_the_last_stage_have_one_copy_each() {
-        assert_eq!(stages(21, 1000), [0..100, 100..121, 121..979, 979..1000]);
-        assert_eq!(stages(21, 42), [0..0, 0..21, 21..21, 21..42]);
+        assert_eq!(crd_batches(21, 1000), [0..100, 100..121, 121..979, 979..1000]);
+        assert_eq!(crd_batches(21, 42), [0..0, 0..21, 21..21, 21..42]);
     }
 }

@@ -10,18 +10,18 @@ use crate::api::pods::NAMESPACES;
 use crate::control_plane::requests::{DEPLOYMENTS, deployments_in, post, roll_out};
 use crate::control_plane::watch::Object;
 use crate::control_plane::{ControlPlane, NodeMode, PodShape};
-use crate::scheduler::loads::{HIGH, high, low, pod_requesting};
+use crate::scheduler::loads::{HIGH, high_priority_pod, low_priority_pod, pod_requesting};
 
 const PODS: &str = "/api/v1/namespaces/default/pods";
 /// This many low-priority pods fill a node.
 const LOW_PODS_PER_NODE: usize = 4;
-const VICTIMS_EACH: usize = 3;
+const VICTIMS_PER_PREEMPTOR: usize = 3;
 /// Recorders limit the Events of an object to 25, and a ReplicaSet gets two per pod.
 const MAX_REPLICAS_WITH_ALL_EVENTS: usize = 12;
 const APP: &str = "web";
 
 /// Gives a pod of the chosen shape the priority and the resources of a scheduler benchmark's pod.
-fn reshaped(shape: PodShape, mut minimal: Value) -> Value {
+fn with_pod_shape(shape: PodShape, mut minimal: Value) -> Value {
     if shape == PodShape::Minimal {
         return minimal;
     }
@@ -32,7 +32,7 @@ fn reshaped(shape: PodShape, mut minimal: Value) -> Value {
 }
 
 /// Creates pods and waits until all match a field selector.
-async fn create_until(
+async fn create_pods_and_wait(
     plane: &ControlPlane,
     stage: &str,
     count: usize,
@@ -52,8 +52,8 @@ async fn create_until(
 /// Measures from the first create to the last binding, once the scheduler has shown that it is leading.
 async fn schedule(plane: &ControlPlane, row: Row, count: usize, pod: Value) -> Result<Cost> {
     let bound = "spec.nodeName!%3D";
-    create_until(plane, "warm-up", 1, bound, &|_| pod_requesting("10m", 0)).await?;
-    measure(plane, row, count, Box::pin(create_until(plane, "measured", count, bound, &|_| pod.clone()))).await
+    create_pods_and_wait(plane, "warm-up", 1, bound, &|_| pod_requesting("10m", 0)).await?;
+    measure(plane, row, count, Box::pin(create_pods_and_wait(plane, "measured", count, bound, &|_| pod.clone()))).await
 }
 
 pub(super) async fn scheduling(plane: &ControlPlane, sizes: &Sizes) -> Result<Figures> {
@@ -69,18 +69,18 @@ pub(super) async fn preemption(plane: &ControlPlane, sizes: &Sizes) -> Result<Fi
     plane.api.send(post("/apis/scheduling.k8s.io/v1/priorityclasses", &class)).await?;
     plane.start_nodes(sizes.nodes, NO_HEARTBEATS).await?;
     let shape = plane.options.pod_shape;
-    plane.api.send_each(shape.dependencies("default", APP)).await?;
+    plane.api.send_sequentially(shape.dependencies("default", APP)).await?;
     let victim = |n| {
-        let mut pod = reshaped(shape, low(n));
+        let mut pod = with_pod_shape(shape, low_priority_pod(n));
         pod["spec"]["nodeName"] = format!("node-{}", n % sizes.nodes).into();
         pod
     };
     let victims = sizes.nodes * LOW_PODS_PER_NODE;
-    create_until(plane, "victim", victims, "status.phase%3DRunning", &victim).await?;
-    let mut preemptor = reshaped(shape, high(0));
+    create_pods_and_wait(plane, "victim", victims, "status.phase%3DRunning", &victim).await?;
+    let mut preemptor = with_pod_shape(shape, high_priority_pod(0));
     preemptor["spec"]["priorityClassName"] = "high".into();
     let mut cost = schedule(plane, Row::Preemption, sizes.nodes, preemptor).await?;
-    cost.expect_events(&[("Scheduled", sizes.nodes), ("Preempted", VICTIMS_EACH * sizes.nodes)]);
+    cost.expect_events(&[("Scheduled", sizes.nodes), ("Preempted", VICTIMS_PER_PREEMPTOR * sizes.nodes)]);
     let created = victims + sizes.nodes + 1;
     cost.details["preempted_pods"] = (created - plane.api.count(PODS).await?).into();
     Ok([(Row::Preemption, Figure { value: cost.per_second, details: cost.details })].into())

@@ -173,7 +173,7 @@ impl Figure {
 pub type Figures = BTreeMap<Row, Figure>;
 
 #[derive(Serialize)]
-struct Side {
+struct RoundStatistics {
     #[serde(skip)]
     median: f64,
     rounds: Vec<f64>,
@@ -188,7 +188,7 @@ struct Side {
     medians: Value,
 }
 
-impl Side {
+impl RoundStatistics {
     fn new(row: Row, rounds: &[Figures]) -> Self {
         let values = || rounds.iter().map(|figures| figures[&row].value);
         let details: Vec<_> = rounds.iter().map(|figures| &figures[&row].details).collect();
@@ -216,13 +216,17 @@ fn medians(rounds: &[&Value]) -> Value {
 
 pub struct Comparison {
     row: Row,
-    ours: Side,
-    peer: Option<Side>,
+    ours: RoundStatistics,
+    peer: Option<RoundStatistics>,
 }
 
 impl Comparison {
     pub fn new(row: Row, ours: &[Figures], peer: &[Figures]) -> Self {
-        Self { row, ours: Side::new(row, ours), peer: (!peer.is_empty()).then(|| Side::new(row, peer)) }
+        Self {
+            row,
+            ours: RoundStatistics::new(row, ours),
+            peer: (!peer.is_empty()).then(|| RoundStatistics::new(row, peer)),
+        }
     }
 
     /// A control plane that lost Events did less work than the other, so the ratio would be unfair.
@@ -244,7 +248,7 @@ impl Comparison {
     }
 
     /// Returns the label and the ratio for the chart.
-    pub(super) fn bar(&self, sizes: &Sizes) -> Option<(String, f64)> {
+    pub(super) fn chart_bar(&self, sizes: &Sizes) -> Option<(String, f64)> {
         let [ours, peer] = [self.ours.median, self.peer.as_ref()?.median].map(|value| {
             let decimals = usize::from(value < 100.0) + usize::from(value < 10.0);
             format!("{value:.decimals$}")

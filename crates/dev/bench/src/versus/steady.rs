@@ -28,9 +28,9 @@ const STATUS_INTERVAL: Duration = Duration::from_millis(50);
 const UPGRADE_INTERVAL: Duration = Duration::from_secs(2);
 const CRD_INTERVAL: Duration = Duration::from_secs(10);
 /// Filling and deleting may take this long, in addition to the planned times.
-const MARGIN: Duration = Duration::from_secs(3600);
+const TIMEOUT_MARGIN: Duration = Duration::from_secs(3600);
 const MAX_GROWTH: f64 = 0.05;
-const MAX_TIMES_IDLE: f64 = 2.0;
+const MAX_IDLE_MEMORY_RATIO: f64 = 2.0;
 
 /// Run the operators load for a long time, then delete it; fails if memory grows or is not returned
 #[derive(Debug, Serialize, clap::Args)]
@@ -68,9 +68,9 @@ pub async fn run(flags: Flags) -> Result<()> {
     let set = CrdSet::read(&flags.crd_dir)?;
     ensure!(flags.crds >= 2 * set.len(), "--crds must be at least {}, twice those in --crd-dir", 2 * set.len());
     ensure!(flags.seconds >= 3 * SAMPLE_INTERVAL.as_secs(), "--seconds must be at least {:?}", 3 * SAMPLE_INTERVAL);
-    let distribution = Distribution::examine(&flags.options.bin)?;
-    println!("{}", json!({"bench": "setup", "machine": flags.options.examine()?, "flags": flags}));
-    let limit = MARGIN + Duration::from_secs(flags.seconds + flags.idle_seconds + flags.deleted_seconds);
+    let distribution = Distribution::from_directory(&flags.options.bin)?;
+    println!("{}", json!({"bench": "setup", "machine": flags.options.check_environment()?, "flags": flags}));
+    let limit = TIMEOUT_MARGIN + Duration::from_secs(flags.seconds + flags.idle_seconds + flags.deleted_seconds);
     run_until_signal(Box::pin(async {
         let plane = ControlPlane::start(&distribution, &flags.options, "steady", FLAGS).await?;
         plane.supervise(limit, measure(&plane, &set, &flags)).await
@@ -83,7 +83,7 @@ async fn measure(plane: &ControlPlane, set: &CrdSet, flags: &Flags) -> Result<()
     operators::create_crds(plane, set, flags.crds).await?;
     operators::first_writes(plane, set, flags.crds).await?;
     operators::certificates(plane, &set.certificates(flags.crds), flags.custom_resources).await?;
-    plane.api.send_all(flags.releases, &|n| post(SECRETS, &operators::release(n, 1, "deployed"))).await?;
+    plane.api.send_all(flags.releases, &|n| post(SECRETS, &operators::release_secret(n, 1, "deployed"))).await?;
     let samples = tokio::select! {
         samples = sample(plane, "load", flags.seconds) => samples?,
         failed = Box::pin(load(plane, set, flags)) => return failed,
@@ -96,9 +96,9 @@ async fn measure(plane: &ControlPlane, set: &CrdSet, flags: &Flags) -> Result<()
 
     delete_all(plane).await?;
     let [_, left] = *sample(plane, "deleted", flags.deleted_seconds).await?.last().unwrap_or(&[f64::NAN; 2]);
-    let is_returned = left <= MAX_TIMES_IDLE * idle;
+    let is_returned = left <= MAX_IDLE_MEMORY_RATIO * idle;
     let line = json!({"bench": "memory-returned", "idle_anonymous_mib": rounded(idle), "anonymous_mib": rounded(left),
-        "limit": MAX_TIMES_IDLE, "ok": is_returned});
+        "limit": MAX_IDLE_MEMORY_RATIO, "ok": is_returned});
     println!("{line}");
     ensure!(is_level, "memory grew under a steady load");
     ensure!(is_returned, "memory was not returned after everything was deleted");
@@ -130,7 +130,7 @@ fn growth(samples: &[Sample]) -> [f64; 2] {
 /// Renews Leases, patches statuses, upgrades releases and changes CRDs, each at its own rate. Returns only with an error.
 async fn load(plane: &ControlPlane, set: &CrdSet, flags: &Flags) -> Result<()> {
     let lead = async |n: usize| {
-        let mut lease = operators::acquire(plane, n).await?;
+        let mut lease = operators::create_lease(plane, n).await?;
         let renew = async |_| operators::renew(plane, lease.take()).await.map(|renewed| lease = renewed);
         every(RENEWAL_INTERVAL, renew).await
     };
@@ -141,7 +141,7 @@ async fn load(plane: &ControlPlane, set: &CrdSet, flags: &Flags) -> Result<()> {
         plane.api.send(merge_patch(path, &json!({"status": {"revision": step + 2}}))).await
     };
     let upgrade = async |step: usize| {
-        plane.api.send_each(operators::upgrade(step % flags.releases, step / flags.releases + 1).into()).await
+        plane.api.send_sequentially(operators::upgrade(step % flags.releases, step / flags.releases + 1).into()).await
     };
     let change_crd = async |step: usize| {
         let crd = set.get(step % flags.crds);

@@ -7,7 +7,7 @@ use anyhow::{Context, Result, ensure};
 use bytes::Bytes;
 use rand::RngExt;
 
-use super::txn_put::unchanged;
+use super::txn_put::compare_mod_revision;
 use super::{Client, Clients, KEYS, value};
 use crate::connection::Connection;
 use crate::environment::Environment;
@@ -74,7 +74,7 @@ impl ApiServer {
             let put = PutRequest { key: key.clone(), value: self.value.clone(), ..PutRequest::default() };
             let get = RangeRequest { key: key.clone(), ..RangeRequest::default() };
             let txn = TxnRequest {
-                compare: vec![unchanged(&key, self.seen[n].load(Ordering::Relaxed))],
+                compare: vec![compare_mod_revision(&key, self.seen[n].load(Ordering::Relaxed))],
                 success: vec![RequestOp { request: Some(Request::RequestPut(put)) }],
                 failure: vec![RequestOp { request: Some(Request::RequestRange(get)) }],
             };

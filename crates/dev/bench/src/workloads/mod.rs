@@ -48,52 +48,57 @@ pub trait Workload: Send + Sync {
     async fn prepare(&self, environment: &Environment, clients: usize) -> Result<Clients>;
 }
 
-pub struct Kind {
+pub struct NamedWorkload {
     pub name: &'static str,
     pub about: &'static str,
     pub unit: Unit,
     pub workload: &'static dyn Workload,
 }
 
-impl std::fmt::Debug for Kind {
+impl std::fmt::Debug for NamedWorkload {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.write_str(self.name)
     }
 }
 
-pub const KINDS: &[Kind] = &[
-    Kind { name: "put", about: "put of 256 B to one of 10,000 keys", unit: Unit::PerSecond, workload: &put::Workload },
-    Kind {
+pub const WORKLOADS: &[NamedWorkload] = &[
+    NamedWorkload {
+        name: "put",
+        about: "put of 256 B to one of 10,000 keys",
+        unit: Unit::PerSecond,
+        workload: &put::Workload,
+    },
+    NamedWorkload {
         name: "txn-put",
         about: "compare of mod_revision and put of 256 B in a transaction; no two clients share a key",
         unit: Unit::PerSecond,
         workload: &txn_put::Workload,
     },
-    Kind {
+    NamedWorkload {
         name: "range",
         about: "linearizable read of one of 10,000 keys of 256 B",
         unit: Unit::PerSecond,
         workload: &range::Workload { serializable: false },
     },
-    Kind {
+    NamedWorkload {
         name: "range-serializable",
         about: "serializable read of one of 10,000 keys of 256 B",
         unit: Unit::PerSecond,
         workload: &range::Workload { serializable: true },
     },
-    Kind {
+    NamedWorkload {
         name: "watch-fan-out",
         about: "from sending one put to its delivery at the last of N watchers, each on a stream of its own",
         unit: Unit::Milliseconds,
         workload: &watch::Workload,
     },
-    Kind {
+    NamedWorkload {
         name: "lease-keepalive",
         about: "keep-alives answered; each client has a stream and 10 leases",
         unit: Unit::PerSecond,
         workload: &lease::Workload,
     },
-    Kind {
+    NamedWorkload {
         name: "mixed",
         about: "of 10,000 objects of 2 KiB in 20 prefixes: 45 % gets, 45 % ranges of a prefix with limit 10, \
                 10 % updates by transaction (compare mod_revision, put, else get), tried again after a conflict",
@@ -103,12 +108,12 @@ pub const KINDS: &[Kind] = &[
 ];
 
 /// Returns the rows with these names, or all if there are none.
-pub fn named(names: &[String]) -> Result<Vec<&'static Kind>> {
+pub fn workloads_named(names: &[String]) -> Result<Vec<&'static NamedWorkload>> {
     if names.is_empty() {
-        return Ok(KINDS.iter().collect());
+        return Ok(WORKLOADS.iter().collect());
     }
-    let known = || KINDS.iter().map(|k| k.name).collect::<Vec<_>>().join(", ");
-    let find = |name: &String| KINDS.iter().find(|k| k.name == name);
+    let known = || WORKLOADS.iter().map(|k| k.name).collect::<Vec<_>>().join(", ");
+    let find = |name: &String| WORKLOADS.iter().find(|k| k.name == name);
     names.iter().map(|name| find(name).with_context(|| format!("{name} is not one of {}", known()))).collect()
 }
 

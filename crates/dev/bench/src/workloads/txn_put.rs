@@ -34,7 +34,7 @@ impl Client for CasClient {
     async fn request(&mut self) -> Result<u64> {
         let put = PutRequest { key: self.key.clone(), value: self.value.clone(), ..PutRequest::default() };
         let txn = TxnRequest {
-            compare: vec![unchanged(&self.key, self.mod_revision)],
+            compare: vec![compare_mod_revision(&self.key, self.mod_revision)],
             success: vec![RequestOp { request: Some(request_op::Request::RequestPut(put)) }],
             failure: Vec::new(),
         };
@@ -46,7 +46,7 @@ impl Client for CasClient {
 }
 
 /// A comparison that succeeds if the key was last written at this revision.
-pub fn unchanged(key: &Bytes, mod_revision: i64) -> Compare {
+pub fn compare_mod_revision(key: &Bytes, mod_revision: i64) -> Compare {
     Compare {
         result: CompareResult::Equal.into(),
         target: CompareTarget::Mod.into(),

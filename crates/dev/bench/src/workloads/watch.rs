@@ -8,7 +8,7 @@ use futures::{StreamExt, TryStreamExt, stream};
 use tokio::task::JoinSet;
 
 use super::{Client, Clients, VALUE_BYTES, value};
-use crate::arrivals::Arrivals;
+use crate::arrivals::EventArrivals;
 use crate::connection::{Call, Connection};
 use crate::environment::{CONCURRENCY, Environment};
 use crate::pb::etcdserverpb::watch_request::RequestUnion;
@@ -23,7 +23,7 @@ impl super::Workload for Workload {
     async fn prepare(&self, environment: &Environment, watchers: usize) -> Result<Clients> {
         let opening: Vec<_> = (0..watchers).map(|n| Watcher::open(environment.clone(), n)).collect();
         let opened: Vec<Watcher> = stream::iter(opening).buffer_unordered(CONCURRENCY).try_collect().await?;
-        let arrivals = Arc::new(Arrivals::new(watchers));
+        let arrivals = Arc::new(EventArrivals::new(watchers));
         let mut reading = JoinSet::new();
         for watcher in opened {
             reading.spawn(watcher.read(arrivals.clone()));
@@ -48,10 +48,10 @@ impl Watcher {
         Ok(Watcher(call))
     }
 
-    async fn read(mut self, arrivals: Arc<Arrivals>) -> Result<()> {
+    async fn read(mut self, arrivals: Arc<EventArrivals>) -> Result<()> {
         loop {
             let response = self.0.message().await?.context("a watch stream has ended")?;
-            arrivals.arrived(response.events.len());
+            arrivals.record_events(response.events.len());
         }
     }
 }
@@ -59,18 +59,18 @@ impl Watcher {
 struct Writer {
     store: Connection,
     value: Bytes,
-    arrivals: Arc<Arrivals>,
+    arrivals: Arc<EventArrivals>,
     reading: JoinSet<Result<()>>,
 }
 
 #[async_trait::async_trait]
 impl Client for Writer {
     async fn request(&mut self) -> Result<u64> {
-        self.arrivals.begin();
+        self.arrivals.reset();
         let put = PutRequest { key: Bytes::from_static(KEY), value: self.value.clone(), ..PutRequest::default() };
         self.store.put(&put).await?;
         tokio::select! {
-            () = self.arrivals.complete() => Ok(1),
+            () = self.arrivals.wait_for_all() => Ok(1),
             Some(ended) = self.reading.join_next() => {
                 ended??;
                 bail!("a watcher exited unexpectedly")

@@ -115,7 +115,7 @@ impl World {
             let leases: Vec<i64> = self.store.leases().iter().map(|(id, _)| id).collect();
             if !leases.is_empty() {
                 let id = leases[self.rng.random_range(0..leases.len())];
-                self.store.revoke(id).expect("it exists");
+                self.store.revoke_lease(id).expect("it exists");
             }
         }
         if self.shape.watches > self.watchers.len() && self.chance(20) {
@@ -257,7 +257,7 @@ impl World {
         let history = self.store.history();
         // Admit each delivery like a new watch, so that cancellations are frequent.
         let batch = match history
-            .admit(watcher.next)
+            .check_watch_start(watcher.next)
             .and_then(|()| history.read(watcher.next..i64::MAX, &filter, limits, true))
         {
             Ok(batch) => batch,

@@ -33,8 +33,8 @@ pub fn execute(store: &mut mvcc::Store, rng: &mut StdRng, request: &Request) -> 
             Answer::Txn { succeeded: result.succeeded, answers }
         }
         Request::Compact { revision } => store.compact(*revision).map(|()| Answer::Done)?,
-        Request::LeaseGrant { id, ttl_seconds } => store.grant(*id, *ttl_seconds).map(|()| Answer::Done)?,
-        Request::LeaseRevoke { id } => store.revoke(*id).map(|()| Answer::Done)?,
+        Request::LeaseGrant { id, ttl_seconds } => store.grant_lease(*id, *ttl_seconds).map(|()| Answer::Done)?,
+        Request::LeaseRevoke { id } => store.revoke_lease(*id).map(|()| Answer::Done)?,
         Request::LeaseKeepAlive { id } => {
             Answer::KeepAlive { ttl_seconds: store.leases().get(*id).map_or(0, |lease| lease.ttl_seconds) }
         }
@@ -76,17 +76,17 @@ fn mvcc_delete(delete: &Delete) -> mvcc::DeleteRange {
 
 fn mvcc_compare(compare: &Compare) -> mvcc::Compare {
     let relation = match compare.relation {
-        Relation::Equal => mvcc::Relation::Equal,
-        Relation::NotEqual => mvcc::Relation::NotEqual,
-        Relation::Greater => mvcc::Relation::Greater,
-        Relation::Less => mvcc::Relation::Less,
+        Relation::Equal => mvcc::CompareOperator::Equal,
+        Relation::NotEqual => mvcc::CompareOperator::NotEqual,
+        Relation::Greater => mvcc::CompareOperator::Greater,
+        Relation::Less => mvcc::CompareOperator::Less,
     };
     let value = match &compare.target {
-        Target::Version(version) => mvcc::Value::Version(*version),
-        Target::Create(revision) => mvcc::Value::Create(*revision),
-        Target::Mod(revision) => mvcc::Value::Mod(*revision),
-        Target::Lease(lease) => mvcc::Value::Lease(*lease),
-        Target::Value(value) => mvcc::Value::Value(value.clone()),
+        Target::Version(version) => mvcc::CompareOperand::Version(*version),
+        Target::Create(revision) => mvcc::CompareOperand::Create(*revision),
+        Target::Mod(revision) => mvcc::CompareOperand::Mod(*revision),
+        Target::Lease(lease) => mvcc::CompareOperand::Lease(*lease),
+        Target::Value(value) => mvcc::CompareOperand::Value(value.clone()),
     };
     mvcc::Compare { keys: mvcc::KeyRange::Single(compare.key.clone()), relation, value }
 }

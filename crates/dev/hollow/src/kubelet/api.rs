@@ -9,7 +9,7 @@ use h2::client::SendRequest;
 use http::{HeaderValue, Method, Uri, header};
 use serde_json::Value;
 
-use super::connection::{Pool, Slot};
+use super::connection::{Pool, SharedConnection};
 use super::stats::{NodeHealth, STATS, count_failure};
 use super::wire::Message;
 
@@ -19,7 +19,7 @@ const ACCEPT: &str = "application/vnd.kubernetes.protobuf,application/json";
 const USER_AGENT: &str = "kubelet/hollow";
 const MAX_RETRIES: u32 = 10;
 const HEARTBEAT_TIMEOUT: Duration = Duration::from_secs(10);
-const STATUS_MESSAGE: u32 = 3;
+const STATUS_MESSAGE_FIELD: u32 = 3;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Failure {
@@ -62,14 +62,14 @@ pub struct Reply(Vec<u8>);
 
 impl Reply {
     pub fn object(&self) -> Message<'_> {
-        Message::open(&self.0).unwrap_or_default()
+        Message::from_envelope(&self.0).unwrap_or_default()
     }
 }
 
 /// A response body that is being received. Dropping it cancels the stream.
 pub struct Body {
     stream: h2::RecvStream,
-    _slot: Slot,
+    _slot: SharedConnection,
 }
 
 impl Body {
@@ -105,7 +105,7 @@ impl Api {
         let path = request.path;
         let body = self.open(request).await?.collect().await;
         let body = body.map_err(|failure| report(path, failure, "incomplete response"))?;
-        Message::open(&body).ok_or_else(|| report(path, Failure::Unusable, "the response is not protobuf"))?;
+        Message::from_envelope(&body).ok_or_else(|| report(path, Failure::Unusable, "the response is not protobuf"))?;
         Ok(Reply(body))
     }
 
@@ -124,7 +124,8 @@ impl Api {
                 Ok((200..300, _, body)) => return Ok(body),
                 Ok((code, retry_after, body)) => {
                     let body = body.collect().await.unwrap_or_default();
-                    let text = Message::open(&body).map_or(&body[..], |status| status.at(STATUS_MESSAGE).0);
+                    let text =
+                        Message::from_envelope(&body).map_or(&body[..], |status| status.at(STATUS_MESSAGE_FIELD).0);
                     let failure = report(request.path, Failure::Status(code), &String::from_utf8_lossy(text));
                     (failure, retry_after.filter(|_| code == 429 || code >= 500))
                 }
@@ -138,14 +139,15 @@ impl Api {
 
     /// Returns the status code, the seconds of `Retry-After`, and the body.
     async fn send(&self, request: &Request<'_>) -> Result<(u16, Option<u64>, Body), Failure> {
-        let slot = self.pool.reserve().await.map_err(|kind| match kind {
+        let slot = self.pool.reserve_stream().await.map_err(|kind| match kind {
             ErrorKind::ConnectionRefused => Failure::Refused,
             _ => Failure::Lost,
         })?;
         let lost = |error: h2::Error| report(request.path, Failure::Lost, &error.to_string());
         let response = {
-            let head =
-                self.head(request).map_err(|error| report(request.path, Failure::Status(400), &error.to_string()))?;
+            let head = self
+                .request_head(request)
+                .map_err(|error| report(request.path, Failure::Status(400), &error.to_string()))?;
             let (response, mut stream) =
                 SendRequest::clone(&slot).send_request(head, request.body.is_none()).map_err(lost)?;
             if let Some((_, body)) = &request.body {
@@ -159,7 +161,7 @@ impl Api {
         Ok((head.status.as_u16(), retry_after, Body { stream, _slot: slot }))
     }
 
-    fn head(&self, request: &Request<'_>) -> http::Result<http::Request<()>> {
+    fn request_head(&self, request: &Request<'_>) -> http::Result<http::Request<()>> {
         let uri = Uri::builder().scheme("https").authority(self.pool.authority.clone()).path_and_query(request.path);
         let mut head = http::Request::builder()
             .method(request.method.clone())

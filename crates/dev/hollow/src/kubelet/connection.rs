@@ -14,7 +14,7 @@ use daemon::server_verifier::ServerVerifier;
 use futures::FutureExt;
 use h2::client::SendRequest;
 use jiff::Timestamp;
-use pki::{Authority, Leaf, Pair};
+use pki::{Authority, CertAndKey, Leaf};
 use rustls::ClientConfig;
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName};
@@ -66,13 +66,13 @@ impl Cluster {
             address: address.with_context(|| format!("{host} has no address"))?,
             name: settings.server_name.unwrap_or(host).try_into().context("invalid TLS server name")?,
             verifier: Arc::new(ServerVerifier::new(settings.ca).context("invalid CA in the kubeconfig")?),
-            ca: Authority::load(&Pair { cert_pem, key_pem }).context("invalid client CA")?,
+            ca: Authority::load(&CertAndKey { cert_pem, key_pem }).context("invalid client CA")?,
         })
     }
 
     /// Issues a certificate for `node`. A server on loopback is dialed from `source`, so that limits per client address
     /// apply as they do to real nodes.
-    pub fn pool(&self, node: &str, source: Ipv4Addr) -> anyhow::Result<Pool> {
+    pub fn connection_pool(&self, node: &str, source: Ipv4Addr) -> anyhow::Result<Pool> {
         let pair =
             self.ca.issue(&Leaf::client(&format!("system:node:{node}"), Some("system:nodes")), Timestamp::now())?;
         let mut tls = ClientConfig::builder_with_provider(daemon::tls::provider())
@@ -100,7 +100,7 @@ impl Cluster {
 }
 
 /// A connection. The pool holds one reference, and each open stream another.
-pub type Slot = Rc<SendRequest<Bytes>>;
+pub type SharedConnection = Rc<SendRequest<Bytes>>;
 
 /// A node's connections. As in Go, another is opened only when the server's stream limit is reached.
 pub struct Pool {
@@ -109,7 +109,7 @@ pub struct Pool {
     name: ServerName<'static>,
     source: Option<Ipv4Addr>,
     tls: TlsConnector,
-    open: RefCell<Vec<Slot>>,
+    open: RefCell<Vec<SharedConnection>>,
     /// The time and error of the last failed dial. The lock is held while dialing.
     failed_dial: Mutex<Option<(Instant, ErrorKind)>>,
     connected: RefCell<Weak<GaugeGuard>>,
@@ -117,12 +117,12 @@ pub struct Pool {
 
 impl Pool {
     /// Reserves a stream, and connects if necessary.
-    pub async fn reserve(&self) -> Result<Slot, ErrorKind> {
-        if let Some(slot) = self.free_slot() {
+    pub async fn reserve_stream(&self) -> Result<SharedConnection, ErrorKind> {
+        if let Some(slot) = self.available_connection() {
             return Ok(slot);
         }
         let mut failed = self.failed_dial.lock().await;
-        match (self.free_slot(), *failed) {
+        match (self.available_connection(), *failed) {
             (Some(slot), _) => return Ok(slot),
             (None, Some((at, kind))) if at.elapsed() < REDIAL_DELAY => return Err(kind),
             _ => {}
@@ -137,14 +137,14 @@ impl Pool {
         })
     }
 
-    fn free_slot(&self) -> Option<Slot> {
+    fn available_connection(&self) -> Option<SharedConnection> {
         let mut open = self.open.borrow_mut();
         // A new handle is ready unless the connection has closed or received GOAWAY.
         open.retain(|slot| !matches!(SendRequest::clone(slot).ready().now_or_never(), Some(Err(_))));
         open.iter().find(|slot| Rc::strong_count(slot) <= slot.current_max_send_streams()).cloned()
     }
 
-    async fn dial(&self) -> io::Result<Slot> {
+    async fn dial(&self) -> io::Result<SharedConnection> {
         let socket = if self.address.is_ipv4() { TcpSocket::new_v4() } else { TcpSocket::new_v6() }?;
         if let Some(source) = self.source {
             socket.bind((source, 0).into())?;

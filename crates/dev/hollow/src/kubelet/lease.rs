@@ -14,29 +14,29 @@ use super::wire::{METADATA, SPEC, message, meta, micro_time};
 
 const LEASES: &str = "/apis/coordination.k8s.io/v1/namespaces/kube-node-lease/leases";
 /// Updates that are tried without a delay, before the Lease is read again.
-const MAX_UPDATES: u32 = 5;
+const MAX_UPDATE_ATTEMPTS: u32 = 5;
 const INITIAL_BACKOFF: Duration = Duration::from_millis(200);
 const MAX_BACKOFF: Duration = Duration::from_secs(7);
 const JITTER: f64 = 0.04;
 /// The first interval is shortened by up to this much, so that nodes that start together do not renew together.
-const MAX_SPREAD: Duration = Duration::from_secs(10);
+const MAX_INITIAL_JITTER: Duration = Duration::from_secs(10);
 
 /// Runs forever. `starting` is dropped at the first successful write.
 pub async fn run(node: Rc<Node>, node_uid: String, starting: UnhealthyGuard) {
     let period = Duration::from_secs(node.flags.renew_seconds);
-    let mut spread = period.min(MAX_SPREAD).mul_f64(rand::random());
+    let mut spread = period.min(MAX_INITIAL_JITTER).mul_f64(rand::random());
     let (mut latest, mut unmet) = (None, Some(starting));
     loop {
         let (mut failures, mut backoff) = (0, INITIAL_BACKOFF);
         let due = Instant::now();
         while let Err(failure) = Box::pin(renew(&node, &node_uid, &mut latest)).await {
             STATS.lease_failures.inc();
-            unmet.get_or_insert_with(|| node.api.health.unmet());
+            unmet.get_or_insert_with(|| node.api.health.mark_unhealthy());
             failures += 1;
-            if failures >= MAX_UPDATES || matches!(failure, Failure::Status(404 | 409)) {
+            if failures >= MAX_UPDATE_ATTEMPTS || matches!(failure, Failure::Status(404 | 409)) {
                 latest = None;
             }
-            if failures > MAX_UPDATES {
+            if failures > MAX_UPDATE_ATTEMPTS {
                 sleep(backoff).await;
                 backoff = MAX_BACKOFF.min(backoff * 2);
             }

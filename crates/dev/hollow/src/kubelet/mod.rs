@@ -30,7 +30,7 @@ use self::api::Api;
 use self::connection::Cluster;
 use self::events::Recorder;
 use self::node::Node;
-use self::objects::Objects;
+use self::objects::ObjectWatches;
 use self::pod_worker::Pods;
 use self::reflector::Reflector;
 use crate::flags::Flags;
@@ -73,11 +73,11 @@ pub async fn run(flags: Flags, token: CancellationToken) -> anyhow::Result<()> {
 async fn start(cluster: &Cluster, flags: Rc<Flags>, index: u32) -> anyhow::Result<()> {
     let name = format!("{}-{index}", flags.prefix);
     let address = Ipv4Addr::from_bits(FIRST_ADDRESS.to_bits() + index);
-    let api = Rc::new(Api::new(cluster.pool(&name, address)?, flags.kubelet.watch_list));
+    let api = Rc::new(Api::new(cluster.connection_pool(&name, address)?, flags.kubelet.watch_list));
     let events = Recorder::start(api.clone(), name.clone(), flags.kubelet.kubelet_events);
     let node = Rc::new(Node { api: api.clone(), events, flags: flags.clone(), name, index, address });
     let uid = node.register().await?;
-    spawn_local(lease::run(node.clone(), uid, api.health.unmet()));
+    spawn_local(lease::run(node.clone(), uid, api.health.mark_unhealthy()));
 
     let reflector = |path: String| Reflector::new(api.clone(), path);
     let (own_node, own_pods) = (
@@ -85,7 +85,7 @@ async fn start(cluster: &Cluster, flags: Rc<Flags>, index: u32) -> anyhow::Resul
         reflector(format!("/api/v1/pods?fieldSelector=spec.nodeName%3D{}&", node.name)),
     );
     spawn_local(node.clone().report_status(own_node));
-    let mut pods = Pods::new(node, is_sampled(index, flags.kubelet.object_watch_percent).then(Objects::default));
+    let mut pods = Pods::new(node, is_sampled(index, flags.kubelet.object_watch_percent).then(ObjectWatches::default));
     spawn_local(own_pods.run(move |update| pods.apply(update)));
     let services = is_sampled(index, flags.kubelet.service_watch_percent)
         .then_some("/api/v1/services?fieldSelector=spec.clusterIP%21%3DNone&");

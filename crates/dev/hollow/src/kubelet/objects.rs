@@ -18,26 +18,26 @@ const SECRET_IMMUTABLE: u32 = 5;
 type Key = (Kind, Box<str>);
 
 #[derive(Default)]
-pub struct Objects(RefCell<BTreeMap<Key, Weak<Object>>>);
+pub struct ObjectWatches(RefCell<BTreeMap<Key, Weak<WatchedObject>>>);
 
 /// A watched object. The watch ends with the last reference, or when the object is immutable.
 #[derive(Default)]
-pub struct Object {
+pub struct WatchedObject {
     /// `None` before the first list.
     exists: Cell<Option<bool>>,
     changed: Notify,
     task: OnceCell<AbortOnDropHandle<()>>,
 }
 
-impl Objects {
-    pub fn watch(&self, api: &Rc<Api>, namespace: &str, reference: &Reference<'_>) -> Rc<Object> {
+impl ObjectWatches {
+    pub fn watch(&self, api: &Rc<Api>, namespace: &str, reference: &Reference<'_>) -> Rc<WatchedObject> {
         let (mut objects, name) = (self.0.borrow_mut(), reference.name);
         let key = (reference.kind, format!("{namespace}/{name}").into());
         if let Some(object) = objects.get(&key).and_then(Weak::upgrade) {
             return object;
         }
         objects.retain(|_, object| object.strong_count() > 0);
-        let object = Rc::new(Object::default());
+        let object = Rc::new(WatchedObject::default());
         let weak = Rc::downgrade(&object);
         objects.insert(key, weak.clone());
 
@@ -69,9 +69,9 @@ impl Objects {
     }
 }
 
-impl Object {
+impl WatchedObject {
     /// Waits until the object exists or, if it is optional, until it has been listed.
-    pub async fn available(&self, is_optional: bool) {
+    pub async fn wait_until_available(&self, is_optional: bool) {
         while !self.exists.get().is_some_and(|exists| exists || is_optional) {
             self.changed.notified().await;
         }

@@ -56,7 +56,7 @@ impl Container<'_> {
 
 pub fn containers(pod: Message<'_>) -> impl Iterator<Item = Container<'_>> {
     [(INIT_CONTAINERS, true), (CONTAINERS, false)].into_iter().flat_map(move |(list, is_init)| {
-        pod.at(SPEC).all(list).map(move |fields| Container {
+        pod.at(SPEC).repeated_field(list).map(move |fields| Container {
             name: fields.text(1),
             image: fields.text(2),
             is_init,
@@ -66,11 +66,11 @@ pub fn containers(pod: Message<'_>) -> impl Iterator<Item = Container<'_>> {
 }
 
 fn volumes(pod: Message<'_>) -> impl Iterator<Item = Message<'_>> {
-    pod.at(SPEC).all(VOLUMES).map(|volume| volume.at(VOLUME_SOURCE))
+    pod.at(SPEC).repeated_field(VOLUMES).map(|volume| volume.at(VOLUME_SOURCE))
 }
 
 fn projections(pod: Message<'_>) -> impl Iterator<Item = Message<'_>> {
-    volumes(pod).flat_map(|volume| volume.at(PROJECTED_VOLUME).all(1))
+    volumes(pod).flat_map(|volume| volume.at(PROJECTED_VOLUME).repeated_field(1))
 }
 
 /// Returns the audience and the lifetime in seconds of each projected token.
@@ -90,15 +90,15 @@ pub fn references<'a>(pod: Message<'a>) -> Vec<Reference<'a>> {
         [read(Kind::ConfigMap, parent.at(config_map), optional), read(Kind::Secret, parent.at(secret), optional)]
     };
     let secret = |source: Message<'a>, is_optional| Reference { kind: Kind::Secret, name: source.text(1), is_optional };
-    let mut all = Vec::from_iter(pod.at(SPEC).all(IMAGE_PULL_SECRETS).map(|source| secret(source, true)));
+    let mut all = Vec::from_iter(pod.at(SPEC).repeated_field(IMAGE_PULL_SECRETS).map(|source| secret(source, true)));
     for volume in volumes(pod) {
         let source = volume.at(SECRET_VOLUME);
         all.extend([read(Kind::ConfigMap, volume.at(CONFIG_MAP_VOLUME), 4), secret(source, source.integer(4) == 1)]);
     }
     all.extend(projections(pod).flat_map(|source| either(source, 3, 1, 4)));
     for Container { fields, .. } in containers(pod) {
-        all.extend(fields.all(ENV).flat_map(|variable| either(variable.at(VALUE_FROM), 3, 4, 3)));
-        all.extend(fields.all(ENV_FROM).flat_map(|source| either(source, 2, 3, 2)));
+        all.extend(fields.repeated_field(ENV).flat_map(|variable| either(variable.at(VALUE_FROM), 3, 4, 3)));
+        all.extend(fields.repeated_field(ENV_FROM).flat_map(|source| either(source, 2, 3, 2)));
     }
     all.retain(|reference| !reference.name.is_empty());
     all

@@ -23,7 +23,7 @@ const REQUESTS: u32 = 2;
 const READ_ONLY: u32 = 2;
 const MOUNT_PATH: u32 = 3;
 
-const KILLED: i32 = 137;
+const KILLED_EXIT_CODE: i32 = 137;
 
 /// The next action for a pod, in lifecycle order.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -44,7 +44,7 @@ pub enum Step {
     Done,
 }
 
-pub fn next(pod: Message<'_>) -> Step {
+pub fn next_step(pod: Message<'_>) -> Step {
     let (metadata, status) = (pod.at(METADATA), pod.at(STATUS));
     let is_deleted = metadata.get(meta::DELETION_TIMESTAMP).is_some();
     let is_ready = || status.entry(CONDITIONS, "Ready").is_some_and(|ready| ready.text(CONDITION_STATUS) == "True");
@@ -121,7 +121,7 @@ fn container_status(container: &Container<'_>, step: Step, id: String, started: 
         Step::Accept => (json!({"waiting": {"reason": "ContainerCreating"}}), false),
         _ if !container.keeps_running() => (exited(0, "Completed", started), true),
         Step::Finish => (exited(0, "Completed", now), false),
-        Step::Kill => (exited(KILLED, "Error", now), false),
+        Step::Kill => (exited(KILLED_EXIT_CODE, "Error", now), false),
         _ => (json!({"running": {"startedAt": started}}), step != Step::Start || !container.waits_for_probe()),
     };
     let mut status = json!({
@@ -129,7 +129,7 @@ fn container_status(container: &Container<'_>, step: Step, id: String, started: 
         "ready": is_ready, "started": state.get("running").is_some(),
     });
     status["state"] = state;
-    status["volumeMounts"] = Value::from_iter(container.fields.all(VOLUME_MOUNTS).map(|mount| {
+    status["volumeMounts"] = Value::from_iter(container.fields.repeated_field(VOLUME_MOUNTS).map(|mount| {
         let (name, path) = (mount.text(1), mount.text(MOUNT_PATH));
         match mount.integer(READ_ONLY) {
             0 => json!({"name": name, "mountPath": path}),
@@ -138,7 +138,9 @@ fn container_status(container: &Container<'_>, step: Step, id: String, started: 
     }));
     if step != Step::Accept {
         let quantities = |map| {
-            Value::from_iter(container.fields.at(RESOURCES).all(map).map(|entry| (entry.text(1), entry.at(2).text(1))))
+            Value::from_iter(
+                container.fields.at(RESOURCES).repeated_field(map).map(|entry| (entry.text(1), entry.at(2).text(1))),
+            )
         };
         status["containerID"] = id.into();
         status["imageID"] = format!("{}@sha256:{:064x}", container.image, 0).into();

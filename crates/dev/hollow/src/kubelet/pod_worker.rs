@@ -16,7 +16,7 @@ use tokio_util::task::AbortOnDropHandle;
 
 use super::api::{Failure, Reply, Request};
 use super::node::Node;
-use super::objects::{Object, Objects};
+use super::objects::{ObjectWatches, WatchedObject};
 use super::pod_spec::{self, SERVICE_ACCOUNT};
 use super::pod_status::{self, Step};
 use super::reflector::Update;
@@ -26,11 +26,11 @@ use super::wire::{METADATA, Message, SPEC, message, meta};
 /// The period at which the kubelet retries status updates.
 const STATUS_RETRY: Duration = Duration::from_secs(10);
 /// How soon a starting pod has a new status, which the kubelet sends without waiting for [`STATUS_RETRY`].
-const NEXT_STATUS: Duration = Duration::from_secs(1);
+const NEXT_STATUS_DELAY: Duration = Duration::from_secs(1);
 const INITIAL_MOUNT_BACKOFF: Duration = Duration::from_millis(500);
 const MAX_MOUNT_BACKOFF: Duration = Duration::from_secs(122);
 /// A token is refreshed after this share of its lifetime, or at [`MAX_TOKEN_AGE`].
-const TOKEN_REFRESH: f64 = 0.8;
+const TOKEN_REFRESH_FRACTION: f64 = 0.8;
 const MAX_TOKEN_AGE: Duration = Duration::from_secs(86_400);
 
 /// The random start makes it unlikely that two processes assign the same pod IPs.
@@ -39,11 +39,11 @@ static NEXT_IP: LazyLock<AtomicU32> = LazyLock::new(|| AtomicU32::new(rand::rand
 /// The pods of one node.
 pub struct Pods {
     node: Rc<Node>,
-    objects: Option<Rc<Objects>>,
-    by_uid: BTreeMap<Rc<str>, Entry>,
+    objects: Option<Rc<ObjectWatches>>,
+    by_uid: BTreeMap<Rc<str>, WorkerHandle>,
 }
 
-struct Entry {
+struct WorkerHandle {
     progress: Rc<Progress>,
     is_listed: bool,
     _task: AbortOnDropHandle<()>,
@@ -62,7 +62,7 @@ impl Progress {
         let version = pod.at(METADATA).text(meta::RESOURCE_VERSION).parse().unwrap_or(0);
         if version > self.version.get() {
             self.version.set(version);
-            self.step.set(pod_status::next(pod));
+            self.step.set(pod_status::next_step(pod));
             self.changed.notify_waiters();
         }
     }
@@ -76,7 +76,7 @@ impl Progress {
 
 impl Pods {
     /// Without `objects`, pods start without their ConfigMaps and Secrets.
-    pub fn new(node: Rc<Node>, objects: Option<Objects>) -> Self {
+    pub fn new(node: Rc<Node>, objects: Option<ObjectWatches>) -> Self {
         Self { node, objects: objects.map(Rc::new), by_uid: BTreeMap::new() }
     }
 
@@ -113,8 +113,10 @@ impl Pods {
             announced: None,
         });
         let task = AbortOnDropHandle::new(tokio::task::spawn_local(worker.run()));
-        self.by_uid
-            .insert(uid, Entry { progress, is_listed: true, _task: task, _counted: GaugeGuard::new(&STATS.pods) });
+        self.by_uid.insert(
+            uid,
+            WorkerHandle { progress, is_listed: true, _task: task, _counted: GaugeGuard::new(&STATS.pods) },
+        );
     }
 }
 
@@ -127,14 +129,14 @@ struct Token {
 
 struct Worker {
     node: Rc<Node>,
-    objects: Option<Rc<Objects>>,
+    objects: Option<Rc<ObjectWatches>>,
     progress: Rc<Progress>,
     path: String,
     uid: Rc<str>,
     /// The encoded pod, until `watched` and `tokens` are filled from it.
     unmounted: Option<Box<[u8]>>,
     /// Each object, and whether it is optional.
-    watched: Vec<(Rc<Object>, bool)>,
+    watched: Vec<(Rc<WatchedObject>, bool)>,
     tokens: Vec<Token>,
     finish_at: Option<Instant>,
     /// The last step whose Events were recorded, so that a retry does not repeat them.
@@ -152,7 +154,7 @@ impl Worker {
                 Step::Start | Step::Run | Step::Finish => tokio::select! {
                     biased;
                     () = progress.wait_until_past(step) => continue,
-                    () = Box::pin(self.mount(step)) => {}
+                    () = Box::pin(self.mount_volumes(step)) => {}
                 },
                 Step::Delete => return drop(tokio::task::spawn_local(self.delete())),
                 Step::Done => {
@@ -165,7 +167,7 @@ impl Worker {
                 let _ = timeout_at(deadline, progress.wait_until_past(step)).await;
                 continue;
             }
-            match Box::pin(self.report(step)).await {
+            match Box::pin(self.report_status(step)).await {
                 Ok(()) if progress.step.get() != step => {}
                 Err(Failure::Status(404)) => return,
                 result => sleep(retry_delay(step, result).mul_f64(rand::random_range(0.5..1.5))).await,
@@ -187,7 +189,7 @@ impl Worker {
     }
 
     /// Requests the tokens that are due. Before the start, also waits for ConfigMaps and Secrets. It can be cancelled.
-    async fn mount(&mut self, step: Step) {
+    async fn mount_volumes(&mut self, step: Step) {
         if let Some(pod) = self.unmounted.take() {
             self.read_volumes(Message(&pod));
         }
@@ -203,7 +205,7 @@ impl Worker {
         }
         if step == Step::Start {
             for (object, is_optional) in &self.watched {
-                object.available(*is_optional).await;
+                object.wait_until_available(*is_optional).await;
             }
         }
     }
@@ -224,7 +226,7 @@ impl Worker {
                     pod.at(SPEC).text(SERVICE_ACCOUNT)
                 ),
                 request: request.envelope("authentication.k8s.io/v1", "TokenRequest").into(),
-                refresh_after: Duration::from_secs(seconds).mul_f64(TOKEN_REFRESH).min(MAX_TOKEN_AGE),
+                refresh_after: Duration::from_secs(seconds).mul_f64(TOKEN_REFRESH_FRACTION).min(MAX_TOKEN_AGE),
                 due: Instant::now(),
             });
         }
@@ -232,7 +234,7 @@ impl Worker {
     }
 
     /// Reads the pod and patches its status, as the kubelet's status manager does.
-    async fn report(&mut self, step: Step) -> Result<(), Failure> {
+    async fn report_status(&mut self, step: Step) -> Result<(), Failure> {
         let reply = self.node.api.call(Request::get(&self.path)).await?;
         self.observe(&reply)?;
         if self.progress.step.get() != step {
@@ -300,7 +302,7 @@ impl Worker {
 /// for a new pod, because it learns of the pod later than the node does.
 fn retry_delay(step: Step, result: Result<(), Failure>) -> Duration {
     let is_starting = matches!(step, Step::Accept | Step::Start);
-    if is_starting && result == Err(Failure::Status(403)) { NEXT_STATUS } else { STATUS_RETRY }
+    if is_starting && result == Err(Failure::Status(403)) { NEXT_STATUS_DELAY } else { STATUS_RETRY }
 }
 
 #[cfg(test)]

@@ -7,13 +7,13 @@ use tokio::time::Instant;
 
 use super::api::{Api, Body, Failure, Request, report};
 use super::stats::{GaugeGuard, STATS, UnhealthyGuard};
-use super::wire::{Frames, METADATA, Message, meta};
+use super::wire::{FrameDecoder, METADATA, Message, meta};
 
 const INITIAL_BACKOFF: Duration = Duration::from_millis(800);
 const MAX_BACKOFF: Duration = Duration::from_secs(30);
 const BACKOFF_RESET: Duration = Duration::from_secs(120);
 /// A watch that ends sooner without an event causes a relist.
-const SHORT_WATCH: Duration = Duration::from_secs(1);
+const MIN_WATCH_DURATION: Duration = Duration::from_secs(1);
 const MIN_WATCH_SECONDS: u32 = 300;
 const MIN_OBJECT_WATCH_SECONDS: u32 = 1_800;
 
@@ -44,23 +44,23 @@ enum State {
 
 /// What the reflector does after a list or watch request has ended.
 #[derive(Debug, PartialEq, Eq)]
-enum Next {
+enum RetryAction {
     Now(State),
     AfterBackoff(State),
     /// Repeats a list at the latest resource version.
     Latest,
 }
 
-fn next(state: State, result: Result<(), Failure>, has_version: bool, relist: State) -> Next {
+fn retry_action(state: State, result: Result<(), Failure>, has_version: bool, relist: State) -> RetryAction {
     use State::{List, Watch, WatchList};
     match (state, result) {
-        (List, Ok(())) => Next::Now(Watch),
-        (Watch | WatchList, Ok(()) | Err(Failure::Lost)) => Next::Now(state),
-        (Watch | WatchList, Err(Failure::Refused | Failure::Status(429))) => Next::AfterBackoff(state),
+        (List, Ok(())) => RetryAction::Now(Watch),
+        (Watch | WatchList, Ok(()) | Err(Failure::Lost)) => RetryAction::Now(state),
+        (Watch | WatchList, Err(Failure::Refused | Failure::Status(429))) => RetryAction::AfterBackoff(state),
         // 504 reports a resource version that the server has not reached.
-        (List | WatchList, Err(Failure::Status(410 | 504))) if has_version => Next::Latest,
-        (WatchList, Err(_)) => Next::Now(List),
-        (List | Watch, Err(_)) => Next::AfterBackoff(relist),
+        (List | WatchList, Err(Failure::Status(410 | 504))) if has_version => RetryAction::Latest,
+        (WatchList, Err(_)) => RetryAction::Now(List),
+        (List | Watch, Err(_)) => RetryAction::AfterBackoff(relist),
     }
 }
 
@@ -97,7 +97,7 @@ impl Reflector {
     /// Creates a watch that the node needs to be healthy. `path` ends with `?` or `&`.
     pub fn new(api: Rc<Api>, path: String) -> Box<Self> {
         let mut this = Self::of_object(api, path);
-        (this.min_watch_seconds, this.broken) = (MIN_WATCH_SECONDS, Some(this.api.health.unmet()));
+        (this.min_watch_seconds, this.broken) = (MIN_WATCH_SECONDS, Some(this.api.health.mark_unhealthy()));
         this
     }
 
@@ -126,12 +126,17 @@ impl Reflector {
             };
             (previous, self.open) = (self.state, None);
             if result.is_err() && self.version.is_some() {
-                self.broken = Some(self.api.health.unmet());
+                self.broken = Some(self.api.health.mark_unhealthy());
             }
-            match next(self.state, result, self.version.as_ref().is_some_and(|version| !version.is_empty()), relist) {
-                Next::Now(state) => self.state = state,
-                Next::Latest => self.version = Some(String::new()),
-                Next::AfterBackoff(state) => {
+            match retry_action(
+                self.state,
+                result,
+                self.version.as_ref().is_some_and(|version| !version.is_empty()),
+                relist,
+            ) {
+                RetryAction::Now(state) => self.state = state,
+                RetryAction::Latest => self.version = Some(String::new()),
+                RetryAction::AfterBackoff(state) => {
                     self.state = state;
                     Box::pin(tokio::time::sleep(backoff.step(Instant::now(), rand::random()))).await;
                 }
@@ -143,7 +148,7 @@ impl Reflector {
         let path = format!("{}resourceVersion={}", self.path, self.version.as_deref().unwrap_or("0"));
         let list = self.api.call(Request::get(&path)).await?;
         handler(Update::Listing);
-        for item in list.object().all(LIST_ITEMS) {
+        for item in list.object().repeated_field(LIST_ITEMS) {
             STATS.initial_events.inc();
             handler(Update::Put(item));
         }
@@ -182,21 +187,21 @@ impl Reflector {
         } else {
             handler(Update::Listing);
         }
-        let (mut frames, mut is_empty) = (Frames::default(), true);
+        let (mut frames, mut is_empty) = (FrameDecoder::default(), true);
         loop {
             match body.chunk().await {
                 Ok(Some(chunk)) => frames.feed(&chunk, |event| {
                     is_empty = false;
                     self.receive(event, handler)
                 })?,
-                _ if is_empty && started.elapsed() < SHORT_WATCH => return Err(Failure::Unusable),
+                _ if is_empty && started.elapsed() < MIN_WATCH_DURATION => return Err(Failure::Unusable),
                 end => return end.map(drop),
             }
         }
     }
 
     fn receive(&mut self, event: Message<'_>, handler: Handler<'_>) -> Result<(), Failure> {
-        let object = Message::open(event.at(EVENT_OBJECT).at(1).0);
+        let object = Message::from_envelope(event.at(EVENT_OBJECT).at(1).0);
         let object = object.ok_or_else(|| report(&self.path, Failure::Unusable, "a watch event is not protobuf"))?;
         let (metadata, is_listing) = (object.at(METADATA), self.state == State::WatchList);
         match event.text(EVENT_TYPE) {
@@ -233,21 +238,21 @@ mod tests {
     #[test]
     fn outages_resume_and_other_errors_relist() {
         for (state, result, expected) in [
-            (Watch, Ok(()), Next::Now(Watch)),
-            (Watch, Err(Lost), Next::Now(Watch)),
-            (Watch, Err(Refused), Next::AfterBackoff(Watch)),
-            (Watch, Err(Status(429)), Next::AfterBackoff(Watch)),
-            (Watch, Err(Status(410)), Next::AfterBackoff(WatchList)),
-            (Watch, Err(Status(403)), Next::AfterBackoff(WatchList)),
-            (Watch, Err(Unusable), Next::AfterBackoff(WatchList)),
-            (WatchList, Err(Status(410)), Next::Latest),
-            (WatchList, Err(Status(422)), Next::Now(List)),
-            (List, Err(Refused), Next::AfterBackoff(WatchList)),
-            (List, Ok(()), Next::Now(Watch)),
+            (Watch, Ok(()), RetryAction::Now(Watch)),
+            (Watch, Err(Lost), RetryAction::Now(Watch)),
+            (Watch, Err(Refused), RetryAction::AfterBackoff(Watch)),
+            (Watch, Err(Status(429)), RetryAction::AfterBackoff(Watch)),
+            (Watch, Err(Status(410)), RetryAction::AfterBackoff(WatchList)),
+            (Watch, Err(Status(403)), RetryAction::AfterBackoff(WatchList)),
+            (Watch, Err(Unusable), RetryAction::AfterBackoff(WatchList)),
+            (WatchList, Err(Status(410)), RetryAction::Latest),
+            (WatchList, Err(Status(422)), RetryAction::Now(List)),
+            (List, Err(Refused), RetryAction::AfterBackoff(WatchList)),
+            (List, Ok(()), RetryAction::Now(Watch)),
         ] {
-            assert_eq!(next(state, result, true, WatchList), expected, "{state:?} {result:?}");
+            assert_eq!(retry_action(state, result, true, WatchList), expected, "{state:?} {result:?}");
         }
-        assert_eq!(next(List, Err(Status(504)), false, List), Next::AfterBackoff(List));
+        assert_eq!(retry_action(List, Err(Status(504)), false, List), RetryAction::AfterBackoff(List));
     }
 
     #[test]

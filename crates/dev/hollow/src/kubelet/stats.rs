@@ -74,11 +74,11 @@ stats! {
 pub static STATS: LazyLock<Stats> = LazyLock::new(Stats::default);
 
 /// The number of Lease renewals by their latency, in milliseconds rounded up. Ten seconds or more count as ten.
-static RENEWALS: Mutex<BTreeMap<u128, i64>> = Mutex::new(BTreeMap::new());
+static RENEWAL_LATENCIES: Mutex<BTreeMap<u128, i64>> = Mutex::new(BTreeMap::new());
 
 pub fn count_renewal(latency: Duration) {
     STATS.lease_renewals.inc();
-    *RENEWALS
+    *RENEWAL_LATENCIES
         .lock()
         .unwrap_or_else(PoisonError::into_inner)
         .entry(latency.as_micros().div_ceil(1000).min(10_000))
@@ -112,7 +112,7 @@ pub struct NodeHealth {
 pub struct UnhealthyGuard(Rc<NodeHealth>);
 
 impl NodeHealth {
-    pub fn unmet(self: &Rc<Self>) -> UnhealthyGuard {
+    pub fn mark_unhealthy(self: &Rc<Self>) -> UnhealthyGuard {
         self.unmet.update(|count| count + 1);
         self.counted.set(None);
         UnhealthyGuard(self.clone())
@@ -150,9 +150,9 @@ pub async fn serve(flags: &Flags, token: CancellationToken) -> anyhow::Result<()
     for (name, help, gauge) in STATS.all() {
         pages.metrics().register(|registry| registry.register(format!("hollow_{name}"), help, gauge.clone()));
     }
-    pages.page("/stats", move || {
+    pages.add_page("/stats", move || {
         let mut counters = Value::from_iter(STATS.all().map(|(name, _, gauge)| (name, gauge.get())));
-        for (ms, count) in RENEWALS.lock().unwrap_or_else(PoisonError::into_inner).iter() {
+        for (ms, count) in RENEWAL_LATENCIES.lock().unwrap_or_else(PoisonError::into_inner).iter() {
             counters[format!("lease_renewals_ms_{ms}")] = (*count).into();
         }
         ("application/json", json!({"settings": settings, "left_out": LEFT_OUT, "counters": counters}).to_string())

@@ -28,12 +28,12 @@ pub struct Message<'a>(pub &'a [u8]);
 
 impl<'a> Message<'a> {
     /// Returns the object in a `runtime.Unknown` envelope.
-    pub fn open(envelope: &'a [u8]) -> Option<Self> {
+    pub fn from_envelope(envelope: &'a [u8]) -> Option<Self> {
         Some(Self(envelope.strip_prefix(MAGIC)?).at(2))
     }
 
     /// Returns every occurrence of a field, without its key and length.
-    pub fn all(self, number: u32) -> impl Iterator<Item = Self> {
+    pub fn repeated_field(self, number: u32) -> impl Iterator<Item = Self> {
         let mut rest = self.0;
         let fields = std::iter::from_fn(move || {
             // Stop at the end before decoding, because prost would allocate an error there.
@@ -52,7 +52,7 @@ impl<'a> Message<'a> {
     }
 
     pub fn get(self, number: u32) -> Option<Self> {
-        self.all(number).next()
+        self.repeated_field(number).next()
     }
 
     pub fn at(self, number: u32) -> Self {
@@ -74,7 +74,7 @@ impl<'a> Message<'a> {
 
     /// Finds the entry of a map by its key, or of a list of conditions by its type.
     pub fn entry(self, number: u32, key: &str) -> Option<Self> {
-        self.all(number).find(|entry| entry.text(1) == key)
+        self.repeated_field(number).find(|entry| entry.text(1) == key)
     }
 }
 
@@ -124,9 +124,9 @@ pub fn micro_time(at: Timestamp) -> Builder {
 
 /// Splits a watch stream into length-prefixed frames. It holds memory only while a frame is incomplete.
 #[derive(Default)]
-pub struct Frames(Vec<u8>);
+pub struct FrameDecoder(Vec<u8>);
 
-impl Frames {
+impl FrameDecoder {
     pub fn feed<E>(&mut self, chunk: &[u8], mut each: impl FnMut(Message<'_>) -> Result<(), E>) -> Result<(), E> {
         let mut rest = chunk;
         if !self.0.is_empty() {
@@ -158,8 +158,8 @@ mod tests {
     fn the_envelope_is_upstreams() {
         let bytes = message().integer(1, 300).envelope("v1", "Pod");
         assert_eq!(bytes, b"k8s\0\x0a\x09\x0a\x02v1\x12\x03Pod\x12\x03\x08\xac\x02");
-        assert_eq!(Message::open(&bytes).map(|object| object.integer(1)), Some(300));
-        assert!(Message::open(b"{}").is_none());
+        assert_eq!(Message::from_envelope(&bytes).map(|object| object.integer(1)), Some(300));
+        assert!(Message::from_envelope(b"{}").is_none());
     }
 
     #[test]
@@ -174,7 +174,7 @@ mod tests {
                 stream.extend((frame.len() as u32).to_be_bytes());
                 stream.extend(frame);
             }
-            let (mut frames, mut received) = (Frames::default(), Vec::new());
+            let (mut frames, mut received) = (FrameDecoder::default(), Vec::new());
             for chunk in stream.chunks(rng.random_range(1..500)) {
                 let Ok(()) = frames.feed(chunk, |frame| {
                     received.push((frame.integer(1), frame.text(20).to_owned()));

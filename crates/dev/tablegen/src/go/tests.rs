@@ -50,7 +50,7 @@ fn random_structs_round_trip() {
         let found: Vec<_> = fields.iter().map(|field| (&*field.type_name, field.pointer, field.omit_empty)).collect();
         assert_eq!(found, expected, "seed {seed}");
         for (field, i) in fields.iter().zip(0..) {
-            assert_eq!((&field.json, field.number), (&Json::Named(format!("f{i}")), Some(i)), "seed {seed}");
+            assert_eq!((&field.json, field.number), (&JsonEncoding::Named(format!("f{i}")), Some(i)), "seed {seed}");
         }
     }
 }

@@ -37,7 +37,7 @@ async fn connect(upstream: &Upstream, uri: &Uri) -> anyhow::Result<WebSocketStre
         .body(Bytes::new())?;
     let response = upstream.send(request, None).await.map_err(|failure| anyhow!(failure.message))?;
     if response.status() != StatusCode::SWITCHING_PROTOCOLS {
-        bail!(upstream::failure(response).await.message);
+        bail!(upstream::failure_from_response(response).await.message);
     }
     let config = WebSocketConfig::default()
         .read_buffer_size(BUFFER_BYTES)

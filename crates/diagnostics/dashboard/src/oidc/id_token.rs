@@ -14,7 +14,7 @@ pub struct Claims {
     azp: Option<String>,
 }
 
-pub struct Expected<'a> {
+pub struct ExpectedClaims<'a> {
     pub issuer: &'a str,
     pub client_id: &'a str,
     pub nonce: &'a str,
@@ -23,7 +23,7 @@ pub struct Expected<'a> {
 }
 
 /// Checks the signature against the issuer's JWK set, and then the claims.
-pub fn verify(token: &str, key_set: &Value, expected: &Expected<'_>) -> anyhow::Result<Claims> {
+pub fn verify(token: &str, key_set: &Value, expected: &ExpectedClaims<'_>) -> anyhow::Result<Claims> {
     let header = jsonwebtoken::decode_header(token)?;
     ensure!(!AlgorithmFamily::Hmac.algorithms().contains(&header.alg), "algorithm {:?} is not allowed", header.alg);
     ensure!(header.crit.is_none(), "the crit header is not supported");
@@ -84,7 +84,7 @@ mod tests {
             let mut claims = json!({"iss": "i", "aud": ["c"], "sub": "s", "nonce": "n", "exp": u32::MAX});
             claims[claim] = value;
             let token = jsonwebtoken::encode(&Header::new(*algorithm), &claims, key)?;
-            let result = verify(&token, &keys, &Expected { issuer: "i", client_id: "c", nonce: "n", subject });
+            let result = verify(&token, &keys, &ExpectedClaims { issuer: "i", client_id: "c", nonce: "n", subject });
             assert_eq!(result.is_ok(), is_valid, "{claims}: {result:?}");
         }
         Ok(())

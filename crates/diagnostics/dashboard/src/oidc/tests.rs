@@ -103,13 +103,13 @@ async fn start_issuer(dir: &Path) -> anyhow::Result<OidcArgs> {
 async fn entra_v1_signs_in_and_refreshes() -> anyhow::Result<()> {
     let dir = tempfile::tempdir()?;
     let oidc = Oidc::new(&start_issuer(dir.path()).await?)?.context("single sign-on is configured")?;
-    let mut attempt = oidc.start(ORIGIN).await?;
+    let mut attempt = oidc.start_sign_in(ORIGIN).await?;
     let (_, query) = attempt["url"].as_str().and_then(|url| url.split_once('?')).context("no query")?;
     let query = form(query.as_bytes());
     assert_eq!([&query["scope"], &query["resource"]], ["openid", "c"]);
 
     attempt["code"] = query["nonce"].clone().into();
-    let mut grant = oidc.finish(ORIGIN, serde_json::from_value(attempt)?).await?;
+    let mut grant = oidc.finish_sign_in(ORIGIN, serde_json::from_value(attempt)?).await?;
     let first = grant.identity.token.clone();
     oidc.refresh(&mut grant).await?;
     assert_ne!(grant.identity.token, first);

@@ -24,11 +24,11 @@ pub fn author(change: &Value) -> &str {
 }
 
 /// Adds to each problem the change that explains it, its undo command, and the tool that manages the object.
-pub fn attach(cx: &mut Investigation<'_>, namespace: &str) {
+pub fn attach_causing_changes(cx: &mut Investigation<'_>, namespace: &str) {
     let mut timeline = Timeline::new(read_changes(cx, namespace));
     let mut problems = std::mem::take(&mut cx.findings);
     for problem in &mut problems {
-        let culprit = needs_culprit(problem).then(|| timeline.culprit(cx, problem)).flatten();
+        let culprit = needs_causing_change(problem).then(|| timeline.find_causing_change(cx, problem)).flatten();
         let names_manager = culprit.is_some_and(|culprit| describe(cx, &mut timeline, &culprit, problem));
         let is_deletion = matches!(problem.cause, Cause::Finalizer | Cause::StuckTerminating);
         if names_manager || is_deletion || problem.fix.is_empty() {
@@ -43,19 +43,19 @@ pub fn attach(cx: &mut Investigation<'_>, namespace: &str) {
     cx.findings = problems;
 }
 
-fn needs_culprit(problem: &Problem) -> bool {
+fn needs_causing_change(problem: &Problem) -> bool {
     problem.certainty > Certainty::Advice && problem.cause != Cause::FieldConflict
 }
 
 fn read_changes(cx: &mut Investigation<'_>, namespace: &str) -> Vec<Value> {
-    let wanted = cx.findings.iter().filter(|problem| needs_culprit(problem));
+    let wanted = cx.findings.iter().filter(|problem| needs_causing_change(problem));
     let involved = wanted.flat_map(|it| it.meta.blamed.iter().chain(&it.meta.inputs).chain(&it.path));
     let namespaces = Vec::from_iter(BTreeSet::from_iter(involved.map(|object| object.namespace.as_str())));
     let own = || cx.source.changes(namespace, false);
     let changes = match namespace {
         _ if namespaces.is_empty() => return Vec::new(),
-        "" => cx.source.changes_in(&namespaces),
-        _ if namespaces != [namespace] => cx.source.changes_in(&namespaces).or_else(|_| own()),
+        "" => cx.source.changes_in_namespaces(&namespaces),
+        _ if namespaces != [namespace] => cx.source.changes_in_namespaces(&namespaces).or_else(|_| own()),
         _ => own(),
     };
     cx.or_not_examined("recent changes", changes).unwrap_or_default()
@@ -86,12 +86,12 @@ pub fn describe_deletion(
     let changes = source.changes(namespace, false).ok()?;
     let is_own = |it: &&Value| it["kind"] == kind.kind && it.group() == kind.group && it["name"] == name;
     let change = changes.iter().rfind(is_own).filter(|change| operation(change) == "Deleted")?;
-    let last = source.versions(kind, namespace, name).unwrap_or_default().pop().unwrap_or_default();
+    let last = source.object_history(kind, namespace, name).unwrap_or_default().pop().unwrap_or_default();
     let flags = String::from_iter(flags.iter().map(|flag| format!(" {}", text::shell_word(flag))));
     let advice = match (risk::undo_harm(kind.kind, "Deleted", &[], None), Manager::of(&last["object"])) {
         _ if change.flag("/redacted") => String::new(),
         (Some(harm), _) => format!(". No undo is offered, because it {harm}"),
-        (_, Some(manager)) => format!(". It was managed by {manager}: restore it {}", manager.place()),
+        (_, Some(manager)) => format!(". It was managed by {manager}: restore it {}", manager.where_to_edit()),
         _ => format!(". Undo: {}{flags} | kubectl apply -f -{flags}", previous_version_command(change)),
     };
     Some(summarize(change, now) + &advice)
@@ -99,7 +99,7 @@ pub fn describe_deletion(
 
 /// Records the change and its undo in the problem. Returns whether the advice names the changed object's manager.
 fn describe(cx: &mut Investigation<'_>, timeline: &mut Timeline, culprit: &Culprit, problem: &mut Problem) -> bool {
-    let states = timeline.states(cx, culprit.position);
+    let states = timeline.object_versions(cx, culprit.position);
     let change = &timeline.changes[culprit.position];
     let (object, operation, is_redacted) = (object(change), operation(change), change.flag("/redacted"));
     // Find the manager in the live object: the history lacks `managedFields`, and a Secret's labels and annotations.
@@ -158,10 +158,10 @@ fn advise_revert_via_manager(
 ) -> String {
     let change = &changes[culprit.position];
     let rollback = match manager {
-        Manager::Helm { name, namespace } => helm_rollback::find(changes, culprit, name, namespace),
+        Manager::Helm { name, namespace } => helm_rollback::find_exact_rollback(changes, culprit, name, namespace),
         _ => None,
     };
-    let reapply = manager.reapply();
+    let reapply = manager.restore_advice();
     let step = match change["manager"].as_str() {
         Some(writer) if writer.starts_with("kubectl") => format!(", but was edited directly: {reapply}"),
         None if rollback.is_none() => format!(": revert the change {place}. If it was made directly, {reapply}"),

@@ -6,7 +6,7 @@ use std::rc::Rc;
 
 use serde_json::Value;
 
-use crate::changes::relevance::{self, Strength};
+use crate::changes::relevance::{self, Relevance};
 use crate::changes::revert;
 use crate::cluster::object::{Object as _, elapsed};
 use crate::cluster::source::Kind;
@@ -78,13 +78,13 @@ impl Timeline {
     }
 
     /// The object before and after a change, and its last version.
-    pub fn states(&mut self, cx: &mut Investigation<'_>, position: usize) -> Option<[Value; 3]> {
+    pub fn object_versions(&mut self, cx: &mut Investigation<'_>, position: usize) -> Option<[Value; 3]> {
         let change = &self.changes[position];
         if self.versions.len() > MAX_HISTORIES {
             self.versions.clear();
         }
         let versions = self.versions.entry(object(change)).or_insert_with(|| {
-            let versions = cx.source.versions(kind(change), change.text("/namespace"), change.text("/name"));
+            let versions = cx.source.object_history(kind(change), change.text("/namespace"), change.text("/name"));
             cx.or_not_examined("earlier versions", versions).unwrap_or_default().into()
         });
         let after = versions.iter().rposition(|version| version["resourceVersion"] == change["resourceVersion"])?;
@@ -92,7 +92,7 @@ impl Timeline {
     }
 
     /// Prefers the change that explains the problem best, and then the latest.
-    pub fn culprit(&mut self, cx: &mut Investigation<'_>, problem: &mut Problem) -> Option<Culprit> {
+    pub fn find_causing_change(&mut self, cx: &mut Investigation<'_>, problem: &mut Problem) -> Option<Culprit> {
         let involved = problem.meta.blamed.iter().chain(&problem.path).chain(&problem.meta.inputs);
         let known = involved.filter_map(|it| self.index.get(&[&it.kind, &it.namespace, &it.name].map(String::clone)));
         let positions = BTreeSet::from_iter(known.flatten().copied());
@@ -113,7 +113,7 @@ impl Timeline {
         None
     }
 
-    fn rate(&mut self, cx: &mut Investigation<'_>, position: usize, problem: &Problem) -> Option<(Strength, Culprit)> {
+    fn rate(&mut self, cx: &mut Investigation<'_>, position: usize, problem: &Problem) -> Option<(Relevance, Culprit)> {
         let change = self.changes[position].clone();
         let (mut object, blamed) = (object(&change), &problem.meta.blamed);
         // The history may use another API version than the problem's references. Use theirs, so that they match.
@@ -127,18 +127,18 @@ impl Timeline {
         match operation(&change) {
             "Created" => {
                 return (is_blamed && RESTRICTING_KINDS.contains(&&*object.kind) && delay > 0)
-                    .then(|| whole_object(Strength::Typical));
+                    .then(|| whole_object(Relevance::Typical));
             }
-            "Deleted" if is_blamed => return Some(whole_object(Strength::Named)),
+            "Deleted" if is_blamed => return Some(whole_object(Relevance::Named)),
             "Deleted" if blamed.iter().any(|it| it.kind == object.kind) => {
-                let [last, ..] = self.states(cx, position)?;
-                return granted_access(cx, &last, problem).then(|| whole_object(Strength::Typical));
+                let [last, ..] = self.object_versions(cx, position)?;
+                return granted_access(cx, &last, problem).then(|| whole_object(Relevance::Typical));
             }
             // A problem that is the effect of another one is matched only with changes of the objects that it blames.
             "Updated" if is_blamed || !problem.meta.is_effect => {}
             _ => return None,
         }
-        let all = (change.int("/omittedFields") > 0).then(|| self.states(cx, position)).flatten();
+        let all = (change.int("/omittedFields") > 0).then(|| self.object_versions(cx, position)).flatten();
         let all =
             all.map_or_else(|| change.items("/fields").cloned().collect(), |[old, new, _]| revert::fields(&old, &new));
         let is_data = matches!(&*object.kind, "ConfigMap" | "Secret") && !is_blamed;
@@ -153,7 +153,7 @@ impl Timeline {
             ("spec.replicas", _) => delay.abs() <= SLACK_SECONDS,
             (path, _) => !path.contains("emplate") || delay <= SLACK_SECONDS,
         };
-        let rate = |field: &Value| relevance::strength(&object, field, problem).filter(|_| applies(field));
+        let rate = |field: &Value| relevance::field_relevance(&object, field, problem).filter(|_| applies(field));
         let best = all.iter().filter_map(rate).max()?;
         let group_of = |field: &Value| revert::field_group(field.text("/path"));
         let groups = BTreeSet::from_iter(all.iter().filter(|field| rate(field) == Some(best)).map(group_of));
@@ -166,7 +166,7 @@ impl Timeline {
     /// Whether the fields have their earlier values again.
     fn is_undone(&mut self, cx: &mut Investigation<'_>, culprit: &Culprit) -> bool {
         !self.changes[culprit.position].flag("/redacted")
-            && self.states(cx, culprit.position).is_some_and(|[before, after, current]| {
+            && self.object_versions(cx, culprit.position).is_some_and(|[before, after, current]| {
                 revert::apply(&before, &after, &current, &culprit.paths()) == current
             })
     }
@@ -221,7 +221,7 @@ fn worked_after(
     cx: &mut Investigation<'_>,
     change: &Value,
     fields: &[Value],
-    strength: Strength,
+    strength: Relevance,
     problem: &Problem,
 ) -> bool {
     let is_template = fields.iter().all(|field| field.text("/path").starts_with("spec.template."));
@@ -236,7 +236,7 @@ fn worked_after(
         Cause::Unschedulable | Cause::Quota | Cause::PodSecurity | Cause::Webhook | Cause::CreateRejected => true,
         Cause::ImagePull | Cause::PodSetup => true,
         // A pod without probes counts as available until it exits, so its events must confirm that it worked.
-        _ if strength > Strength::Possible || age < STABLE_RUN_SECONDS => false,
+        _ if strength > Relevance::Possible || age < STABLE_RUN_SECONDS => false,
         _ => {
             let owner = problem.object.name.rsplit_once('-').unwrap_or_default().0;
             let events = cx.read_optional(|cx| Events::notable(cx, &problem.object.namespace, Key::PodsOf(owner)));

@@ -16,7 +16,7 @@ pub struct Rollback {
 
 /// Returns `None` unless the release's latest revision made the change. Helm stores each revision in a new Secret
 /// before it writes the objects, and marks it as deployed or failed afterwards.
-pub fn find(changes: &[Value], culprit: &Culprit, release: &str, namespace: &str) -> Option<Rollback> {
+pub fn find_exact_rollback(changes: &[Value], culprit: &Culprit, release: &str, namespace: &str) -> Option<Rollback> {
     let (prefix, blamed) = (format!("sh.helm.release.v1.{release}.v"), &changes[culprit.position]);
     let is_record = |change: &Value| change["kind"] == "Secret" && change.text("/name").starts_with("sh.helm.release.");
     let revision = |change: &Value| {
@@ -43,7 +43,7 @@ pub fn find(changes: &[Value], culprit: &Culprit, release: &str, namespace: &str
         }
         let is_other = |field: &&Value| {
             let path = field.text("/path");
-            !is_bookkeeping(path) && (position != culprit.position || !culprit.paths().contains(&path))
+            !is_generated_metadata(path) && (position != culprit.position || !culprit.paths().contains(&path))
         };
         let fields = Vec::from_iter(change.items("/fields").filter(is_other).cloned());
         others.extend(fields.iter().map(|field| format!("{} of {object}", field.text("/path"))));
@@ -60,7 +60,7 @@ pub fn find(changes: &[Value], culprit: &Culprit, release: &str, namespace: &str
 }
 
 /// Labels and annotations that follow from the chart's version or from other objects.
-fn is_bookkeeping(path: &str) -> bool {
+fn is_generated_metadata(path: &str) -> bool {
     let key = path.split_once("metadata.").unwrap_or_default().1;
     ["checksum", "hash", "helm.sh/chart", "app.kubernetes.io/version"].iter().any(|part| key.contains(part))
 }

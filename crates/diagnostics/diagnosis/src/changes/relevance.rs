@@ -9,7 +9,7 @@ use crate::syntax::address::mentions;
 
 /// How well a field explains a problem.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Strength {
+pub enum Relevance {
     /// The program depends on the field.
     Possible,
     /// The field is the usual reason for this cause.
@@ -65,18 +65,18 @@ fn is_missing(cause: Cause) -> bool {
         || cause == Cause::MissingReference
 }
 
-struct Field<'a> {
+struct ChangedField<'a> {
     value: &'a Value,
     path: &'a str,
     problem: &'a Problem,
 }
 
 /// Rates a field of `object`, or returns `None` if it cannot lead to the problem.
-pub fn strength(object: &Reference, field: &Value, problem: &Problem) -> Option<Strength> {
-    let field = Field { value: field, path: field.text("/path"), problem };
+pub fn field_relevance(object: &Reference, field: &Value, problem: &Problem) -> Option<Relevance> {
+    let field = ChangedField { value: field, path: field.text("/path"), problem };
     let (kind, cause) = (&*object.kind, problem.cause);
     let is_blamed = problem.meta.blamed.contains(object);
-    let is_owner = problem.meta.owner.as_ref().is_some_and(|it| it.is(kind, &object.namespace, &object.name));
+    let is_owner = problem.meta.owner.as_ref().is_some_and(|it| it.refers_to(kind, &object.namespace, &object.name));
     let service = problem.path.iter().rposition(|step| step.kind == "Service").unwrap_or(0);
     match cause {
         Cause::NodeNotReady | Cause::NodePressure | Cause::VolumeNodeLost => return None,
@@ -85,35 +85,35 @@ pub fn strength(object: &Reference, field: &Value, problem: &Problem) -> Option<
         _ => {}
     }
     match kind {
-        "Node" => field.node_field_matches().then_some(Strength::Named),
+        "Node" => field.node_field_matches().then_some(Relevance::Named),
         "Namespace" => (cause == Cause::PodSecurity && field.path.contains("pod-security.kubernetes.io/enforce"))
-            .then_some(Strength::Typical),
+            .then_some(Relevance::Typical),
         _ if field.path.starts_with("metadata") && !(kind == "Pod" && field.path.starts_with("metadata.labels")) => {
             None
         }
         // A change of a client explains a Service's failure only if it made the client use that Service.
         _ if !is_blamed && problem.path[..service].contains(object) => {
-            field.introduces_subject().then_some(Strength::Named)
+            field.introduces_failing_reference().then_some(Relevance::Named)
         }
-        "ConfigMap" | "Secret" => field.rate_data(is_blamed),
+        "ConfigMap" | "Secret" => field.data_relevance(is_blamed),
         "ResourceQuota" => {
             let resource = field.path.strip_prefix("spec.hard.")?;
             let is_reached = field.is_in_evidence(resource) || cause != Cause::Quota;
-            (field.is_lowered() && is_reached).then_some(Strength::Typical)
+            (field.is_lowered() && is_reached).then_some(Relevance::Typical)
         }
-        "Service" if is_blamed || problem.object.kind != "Pod" => field.rate_service(),
-        _ if is_workload(kind) => field.rate_workload(),
-        _ if is_blamed => Some(Strength::Typical),
-        _ if field.introduces_subject() => Some(Strength::Named),
+        "Service" if is_blamed || problem.object.kind != "Pod" => field.service_relevance(),
+        _ if is_workload(kind) => field.workload_relevance(),
+        _ if is_blamed => Some(Relevance::Typical),
+        _ if field.introduces_failing_reference() => Some(Relevance::Named),
         // A resource that only refers to a failing one matters if the reference changed.
         _ if problem.object.is_custom() && object.kind != problem.object.kind && !is_blamed && !is_owner => {
-            (field.value.text("/after") == problem.object.name).then_some(Strength::Possible)
+            (field.value.text("/after") == problem.object.name).then_some(Relevance::Possible)
         }
-        _ => ((*object == problem.object || object.is_custom()) && !is_missing(cause)).then_some(Strength::Possible),
+        _ => ((*object == problem.object || object.is_custom()) && !is_missing(cause)).then_some(Relevance::Possible),
     }
 }
 
-impl Field<'_> {
+impl ChangedField<'_> {
     /// Whether the field, or one inside an added or removed item, has one of `names` in its name.
     fn has(&self, names: &[&str]) -> bool {
         // Ignore the list item names in brackets, which are arbitrary.
@@ -143,7 +143,7 @@ impl Field<'_> {
     }
 
     /// Whether the new value introduces the object, key or port that the problem is about.
-    fn introduces_subject(&self) -> bool {
+    fn introduces_failing_reference(&self) -> bool {
         let Problem { cause, summary, path, meta, .. } = self.problem;
         let is_new =
             |name: &str| mentions(self.value.text("/after"), name) && !mentions(self.value.text("/before"), name);
@@ -157,7 +157,7 @@ impl Field<'_> {
     }
 
     /// Whether a logged error mentions the variable, the key, or a word that the change added to the value.
-    fn is_logged(&self) -> bool {
+    fn is_mentioned_in_log(&self) -> bool {
         let variable = self.path.split_once(".env[").and_then(|(_, rest)| rest.split(']').next());
         let words = self.new_words().filter(|_| !is_nested(self.value.text("/after")));
         let mut names = variable.into_iter().chain(self.path.strip_prefix("data.")).chain(words);
@@ -183,18 +183,18 @@ impl Field<'_> {
         }
     }
 
-    fn rate_data(&self, is_blamed: bool) -> Option<Strength> {
+    fn data_relevance(&self, is_blamed: bool) -> Option<Relevance> {
         let (_, key) = self.path.split_once('.')?;
         match self.problem.cause {
-            Cause::MissingKey => (is_blamed && missing_key(self.problem) == Some(key)).then_some(Strength::Named),
+            Cause::MissingKey => (is_blamed && missing_key(self.problem) == Some(key)).then_some(Relevance::Named),
             Cause::ContainerStart => None,
-            _ if self.introduces_subject() || self.is_logged() => Some(Strength::Named),
-            Cause::StaleConfiguration => Some(Strength::Possible),
-            cause => (is_blamed || is_about_program(cause)).then_some(Strength::Possible),
+            _ if self.introduces_failing_reference() || self.is_mentioned_in_log() => Some(Relevance::Named),
+            Cause::StaleConfiguration => Some(Relevance::Possible),
+            cause => (is_blamed || is_about_program(cause)).then_some(Relevance::Possible),
         }
     }
 
-    fn rate_service(&self) -> Option<Strength> {
+    fn service_relevance(&self) -> Option<Relevance> {
         let (typical, possible): (&[&str], &[&str]) = match self.problem.cause {
             Cause::WrongPort | Cause::PortClosed | Cause::HTTPError | Cause::NetworkPolicy => {
                 (&["ports"], &["selector"])
@@ -203,10 +203,10 @@ impl Field<'_> {
             Cause::NoLoadBalancer => (&["type", "loadBalancer", "ipFamil"], &[]),
             _ => (&[], &["ports", "selector", "TrafficPolicy", "publishNotReady", "type", "externalName"]),
         };
-        if self.has(typical) { Some(Strength::Typical) } else { self.has(possible).then_some(Strength::Possible) }
+        if self.has(typical) { Some(Relevance::Typical) } else { self.has(possible).then_some(Relevance::Possible) }
     }
 
-    fn rate_workload(&self) -> Option<Strength> {
+    fn workload_relevance(&self) -> Option<Relevance> {
         let (cause, summary) = (self.problem.cause, &self.problem.summary);
         if let Some((_, key)) = self.path.split_once("metadata.labels.") {
             let is_selected = match cause {
@@ -214,34 +214,34 @@ impl Field<'_> {
                 Cause::NetworkPolicy | Cause::DNSBlocked | Cause::Webhook => self.is_in_evidence(key),
                 _ => false,
             };
-            return is_selected.then_some(Strength::Named);
+            return is_selected.then_some(Relevance::Named);
         }
         if let Some((_, key)) = self.path.split_once("metadata.annotations.") {
             // Other annotations, such as a checksum of the configuration, only start a rollout.
-            return (key.contains("inject") && is_about_program(cause)).then_some(Strength::Possible);
+            return (key.contains("inject") && is_about_program(cause)).then_some(Relevance::Possible);
         }
         if self.path == "spec.replicas" {
             return match cause {
-                Cause::Unschedulable | Cause::Quota => self.is_raised().then_some(Strength::Possible),
-                Cause::NoEndpoints => (self.value.text("/after") == "0").then_some(Strength::Named),
-                Cause::DisruptionBudget | Cause::DNSFailure => self.is_lowered().then_some(Strength::Typical),
+                Cause::Unschedulable | Cause::Quota => self.is_raised().then_some(Relevance::Possible),
+                Cause::NoEndpoints => (self.value.text("/after") == "0").then_some(Relevance::Named),
+                Cause::DisruptionBudget | Cause::DNSFailure => self.is_lowered().then_some(Relevance::Typical),
                 _ => None,
             };
         }
         if let Some((_, resource)) = self.path.split_once(".resources.") {
-            return self.resource_field_matches(resource).then_some(Strength::Typical);
+            return self.resource_field_matches(resource).then_some(Relevance::Typical);
         }
         let is_named = match cause {
             Cause::ImagePull => self.path.ends_with(".image") && mentions(summary, self.value.text("/after")),
-            _ if is_about_program(cause) => self.has(&PROGRAM_FIELDS) && self.is_logged(),
-            _ => self.introduces_subject(),
+            _ if is_about_program(cause) => self.has(&PROGRAM_FIELDS) && self.is_mentioned_in_log(),
+            _ => self.introduces_failing_reference(),
         };
         if is_named {
-            Some(Strength::Named)
-        } else if self.is_typical() {
-            Some(Strength::Typical)
+            Some(Relevance::Named)
+        } else if self.is_typical_cause() {
+            Some(Relevance::Typical)
         } else {
-            (is_about_program(cause) && self.has(&PROGRAM_FIELDS)).then_some(Strength::Possible)
+            (is_about_program(cause) && self.has(&PROGRAM_FIELDS)).then_some(Relevance::Possible)
         }
     }
 
@@ -263,7 +263,7 @@ impl Field<'_> {
         }
     }
 
-    fn is_typical(&self) -> bool {
+    fn is_typical_cause(&self) -> bool {
         let leaf = self.path.rsplit('.').next().unwrap_or_default();
         self.has(match self.problem.cause {
             Cause::ImagePull if self.path.ends_with(".image") => &[],

@@ -10,7 +10,7 @@ use serde_json::{Value, json};
 /// A longer value is not repeated in a `test` operation.
 const MAX_TESTED_BYTES: usize = 80;
 
-type Members<'a> = BTreeMap<&'a str, &'a Value>;
+type ValuesByKey<'a> = BTreeMap<&'a str, &'a Value>;
 /// Gets the path and both values of a changed field, and returns whether to revert it.
 type FieldFilter<'a> = &'a mut dyn FnMut(&str, &Value, &Value) -> bool;
 
@@ -19,7 +19,7 @@ pub fn fields(before: &Value, after: &Value) -> Vec<Value> {
     let text =
         |value: &Value| (!value.is_null()).then(|| value.as_str().map_or_else(|| value.to_string(), str::to_owned));
     let mut fields = Vec::new();
-    walk("", [before, after, after], &mut |path, before, after| {
+    revert_selected_fields("", [before, after, after], &mut |path, before, after| {
         fields.push(json!({"path": path, "before": text(before), "after": text(after)}));
         false
     });
@@ -49,15 +49,15 @@ pub(crate) fn field_group(path: &str) -> String {
 
 /// Returns `current`, with the values of `before` in the fields at `paths`.
 pub fn apply(before: &Value, after: &Value, current: &Value, paths: &[&str]) -> Value {
-    walk("", [before, after, current], &mut |path, _, _| paths.contains(&path))
+    revert_selected_fields("", [before, after, current], &mut |path, _, _| paths.contains(&path))
 }
 
 /// Returns `current` with the changed fields that `should_revert` selects set back to `before`. An absent value is
 /// null. The paths must have the same format as in the API server's timeline.
-fn walk(path: &str, [before, after, current]: [&Value; 3], should_revert: FieldFilter<'_>) -> Value {
+fn revert_selected_fields(path: &str, [before, after, current]: [&Value; 3], should_revert: FieldFilter<'_>) -> Value {
     let is_whole_item = path.ends_with(']') && (before.is_null() || after.is_null());
-    let differing = |of: fn(&Value) -> Option<Members<'_>>| of(before).zip(of(after)).filter(|(a, b)| a != b);
-    let keys = |old: &Members<'_>, new: &Members<'_>| {
+    let differing = |of: fn(&Value) -> Option<ValuesByKey<'_>>| of(before).zip(of(after)).filter(|(a, b)| a != b);
+    let keys = |old: &ValuesByKey<'_>, new: &ValuesByKey<'_>| {
         BTreeSet::from_iter(old.keys().chain(new.keys()).map(ToString::to_string))
     };
     let mut result = current.clone();
@@ -67,7 +67,7 @@ fn walk(path: &str, [before, after, current]: [&Value; 3], should_revert: FieldF
         let mut object = current.as_object().cloned().unwrap_or_default();
         for key in keys(&old, &new) {
             let path = if path.is_empty() { key.clone() } else { format!("{path}.{key}") };
-            match walk(&path, [&before[&key], &after[&key], &current[&key]], should_revert) {
+            match revert_selected_fields(&path, [&before[&key], &after[&key], &current[&key]], should_revert) {
                 Value::Null => object.remove(&key),
                 value => object.insert(key, value),
             };
@@ -82,7 +82,7 @@ fn walk(path: &str, [before, after, current]: [&Value; 3], should_revert: FieldF
             let position = items.iter().position(|item| name(item) == key);
             let now = position.map_or(Value::Null, |position| items.remove(position));
             let [old, new] = [&old, &new].map(|items| items.get(key).copied().unwrap_or(&Value::Null));
-            let item = walk(&format!("{path}[{key}]"), [old, new, &now], should_revert);
+            let item = revert_selected_fields(&format!("{path}[{key}]"), [old, new, &now], should_revert);
             if !item.is_null() {
                 let position = position.unwrap_or(next.min(items.len()));
                 items.insert(position, item);
@@ -92,7 +92,7 @@ fn walk(path: &str, [before, after, current]: [&Value; 3], should_revert: FieldF
         result = if items.is_empty() && (before.is_null() || current.is_null()) { Value::Null } else { items.into() };
     } else if before.is_array() && after.is_array() && elements(before).len() == elements(after).len() {
         for (index, (old, new)) in elements(before).zip(elements(after)).enumerate() {
-            let item = walk(&format!("{path}[{index}]"), [old, new, &current[index]], should_revert);
+            let item = revert_selected_fields(&format!("{path}[{index}]"), [old, new, &current[index]], should_revert);
             // After a later change of the length, a position no longer identifies an item.
             if elements(current).len() == elements(after).len() {
                 result[index] = item;
@@ -113,24 +113,24 @@ fn name(item: &Value) -> &str {
     item["name"].as_str().unwrap_or_default()
 }
 
-fn members(value: &Value) -> Option<Members<'_>> {
+fn members(value: &Value) -> Option<ValuesByKey<'_>> {
     let members = value.as_object().into_iter().flatten().map(|(key, value)| (key.as_str(), value));
     (value.is_null() || value.is_object()).then(|| members.collect())
 }
 
-fn named_items(value: &Value) -> Option<Members<'_>> {
-    let named = Members::from_iter(elements(value).filter_map(|item| Some((item["name"].as_str()?, item))));
+fn named_items(value: &Value) -> Option<ValuesByKey<'_>> {
+    let named = ValuesByKey::from_iter(elements(value).filter_map(|item| Some((item["name"].as_str()?, item))));
     (value.is_null() || value.as_array()?.len() == named.len()).then_some(named)
 }
 
 /// The JSON patch that turns `from` into `to`. Its tests make it fail if the fields have moved or changed since.
 pub fn patch(from: &Value, to: &Value) -> Value {
     let mut operations = Vec::new();
-    compare("", from, to, &mut operations);
+    push_patch_operations("", from, to, &mut operations);
     operations.into()
 }
 
-fn compare(pointer: &str, from: &Value, to: &Value, operations: &mut Vec<Value>) {
+fn push_patch_operations(pointer: &str, from: &Value, to: &Value, operations: &mut Vec<Value>) {
     let test = |pointer: &str, value: &Value| json!({"op": "test", "path": pointer, "value": value});
     let test_name = |at: &str, item: &Value| item.get("name").map(|name| test(&format!("{at}/name"), name));
     match (from, to) {
@@ -140,7 +140,7 @@ fn compare(pointer: &str, from: &Value, to: &Value, operations: &mut Vec<Value>)
         (Value::Object(old), Value::Object(new)) => {
             for key in BTreeSet::from_iter(old.keys().chain(new.keys())) {
                 let at = format!("{pointer}/{}", key.replace('~', "~0").replace('/', "~1"));
-                compare(&at, &from[key], &to[key], operations);
+                push_patch_operations(&at, &from[key], &to[key], operations);
             }
         }
         (Value::Array(old), Value::Array(new)) => {
@@ -151,7 +151,7 @@ fn compare(pointer: &str, from: &Value, to: &Value, operations: &mut Vec<Value>)
                 let [old, new] = [old, new].map(|items| items.get(index).unwrap_or(&Value::Null));
                 let at = format!("{pointer}/{index}");
                 operations.extend(test_name(&at, old).filter(|_| old != new));
-                compare(&at, old, new, operations);
+                push_patch_operations(&at, old, new, operations);
             }
         }
         _ => {

@@ -5,7 +5,7 @@ use serde_json::Value;
 use crate::checks::custom::conditions;
 use crate::checks::nodes::node;
 use crate::checks::storage::volume;
-use crate::cluster::health::{LONG_GRACE_SECONDS, is_overdue};
+use crate::cluster::health::{LONG_GRACE_SECONDS, is_deletion_stuck};
 use crate::cluster::object::{Object as _, containers};
 use crate::evidence::investigation::Investigation;
 use crate::findings::problem::Certainty;
@@ -13,7 +13,7 @@ use crate::findings::report::{Cause, Reference};
 use crate::syntax::text::{self, kubectl};
 
 pub fn check(cx: &mut Investigation<'_>, object: &Value) {
-    let found = is_overdue(object, cx.now)
+    let found = is_deletion_stuck(object, cx.now)
         && cx.finds_cause(|cx| {
             match (object.group(), object.text("/kind")) {
                 ("", "Namespace") => check_namespace(cx, object),
@@ -23,7 +23,7 @@ pub fn check(cx: &mut Investigation<'_>, object: &Value) {
             }
             object.items("/metadata/finalizers").for_each(|finalizer| check_finalizer(cx, object, finalizer.text("")));
         });
-    if !found && (!cx.is_scan() || is_overdue(object, cx.now)) {
+    if !found && (!cx.is_scan() || is_deletion_stuck(object, cx.now)) {
         let (grace, left) =
             (object.int("/metadata/deletionGracePeriodSeconds"), -cx.age(object, "/metadata/deletionTimestamp"));
         if left > LONG_GRACE_SECONDS {
@@ -47,7 +47,7 @@ fn overdue_text(cx: &Investigation<'_>, object: &Value) -> String {
 
 fn check_pod(cx: &mut Investigation<'_>, pod: &Value) {
     let (node, overdue_text) = (pod.text("/spec/nodeName"), overdue_text(cx, pod));
-    if !node::follow_readiness(cx, node) {
+    if !node::report_if_not_ready(cx, node) {
         cx.report(Cause::StuckTerminating, &format!("The kubelet on node {node} has not finished stopping the pod"))
             .fact(overdue_text)
             .fix("Look in the kubelet's log for a container or volume that cannot be removed.");
@@ -57,7 +57,7 @@ fn check_pod(cx: &mut Investigation<'_>, pod: &Value) {
 fn check_finalizer(cx: &mut Investigation<'_>, object: &Value, finalizer: &str) {
     let (evidence, fix) = match finalizer {
         "kubernetes.io/pvc-protection" => {
-            let users = volume::users(cx, object).map(|pods| text::list(pods.iter().map(|pod| pod.name())));
+            let users = volume::pods_using_claim(cx, object).map(|pods| text::list(pods.iter().map(|pod| pod.name())));
             (users.map(|pods| format!("Pods that use it: {pods}")), "Delete the pods that use the PVC.")
         }
         "kubernetes.io/pv-protection" => {
@@ -114,7 +114,7 @@ fn check_namespace(cx: &mut Investigation<'_>, namespace: &Value) {
 
 /// Follows the objects of a resource type that are being deleted. Returns whether any led to a cause.
 fn follow_remaining(cx: &mut Investigation<'_>, resource: &str, namespace: &str) -> bool {
-    let Some(resource) = cx.or_unchecked(resource, cx.source.resolve(resource)) else { return false };
+    let Some(resource) = cx.or_unchecked(resource, cx.source.resolve_resource(resource)) else { return false };
     let remaining = cx.select(resource.as_kind().within(namespace), &|object| object.is_deleted());
     cx.follow_all(&remaining.unwrap_or_default())
 }

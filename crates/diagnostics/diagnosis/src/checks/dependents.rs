@@ -46,7 +46,7 @@ pub fn check_workload(cx: &mut Investigation<'_>, workload: &Value) {
         cx.findings[first..].iter_mut().for_each(|problem| problem.certainty = Certainty::Advice);
     }
     if workload["kind"] != "Pod" {
-        let autoscalers = autoscaler::of(cx, workload);
+        let autoscalers = autoscaler::autoscalers_of(cx, workload);
         cx.cap_certainty(Certainty::Latent, |cx| cx.follow_all(&autoscalers));
     }
 }
@@ -84,6 +84,6 @@ pub fn check_service(cx: &mut Investigation<'_>, service: &Value) {
                 connection::check_dns(cx, &mut Default::default(), &connection::as_running(pod));
             });
         });
-        cx.add_fact_from(first, &format!("Pod {} uses {address}, according to {}", pod.name(), setting.origin));
+        cx.add_evidence_from(first, &format!("Pod {} uses {address}, according to {}", pod.name(), setting.origin));
     }
 }

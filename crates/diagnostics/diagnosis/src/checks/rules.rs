@@ -18,10 +18,10 @@ use crate::cluster::object::Object as _;
 use crate::custom_resources::operators;
 use crate::evidence::investigation::{Check, Investigation};
 use crate::findings::report::Reference;
-use Stage::{Fallback, Main, Optional};
+use CheckStage::{Fallback, Main, Optional};
 
 #[derive(PartialEq)]
-enum Stage {
+enum CheckStage {
     /// Decides whether the object is healthy. A kind without such a check is judged by its conditions.
     Main,
     /// Looks for more evidence, as far as the user's permissions allow.
@@ -31,7 +31,7 @@ enum Stage {
 }
 
 /// The stage, API group and kinds of each check.
-const RULES: &[(Stage, &str, &[&str], Check)] = &[
+const RULES: &[(CheckStage, &str, &[&str], Check)] = &[
     (Main, "", &["Pod"], pod::check),
     (Main, "", &["Node"], node::check),
     (Main, "", &["Service"], service::check),
@@ -77,7 +77,7 @@ const RULES: &[(Stage, &str, &[&str], Check)] = &[
     (Fallback, "", &["Pod"], dependents::check_workload),
     (Fallback, "", &["Service"], dependents::check_service),
     (Fallback, "apps", &["Deployment", "StatefulSet", "DaemonSet"], dependents::check_workload),
-    (Fallback, "apps", &["Deployment", "StatefulSet", "DaemonSet"], producer::check_managers),
+    (Fallback, "apps", &["Deployment", "StatefulSet", "DaemonSet"], producer::check_managing_resources),
 ];
 
 pub fn apply(cx: &mut Investigation<'_>, object: &Value) {
@@ -121,7 +121,7 @@ fn run_checks(cx: &mut Investigation<'_>, object: &Value) {
     let default: Check = if is_custom { resource::check } else { conditions::check };
     let mut found = cx.finds_cause(|cx| checks(Main).next().unwrap_or(default)(cx, object));
     found |= cx.optional(|cx| checks(Optional).for_each(|check| check(cx, object)));
-    if !found && cx.is_target() {
+    if !found && cx.is_requested_object() {
         cx.optional(|cx| checks(Fallback).for_each(|check| check(cx, object)));
     }
 }

@@ -8,14 +8,14 @@ use crate::cluster::object::{Object as _, elapsed, statuses};
 /// The kubelet resets the restart back-off of a container that has run this long.
 pub(crate) const STABLE_SECONDS: i64 = 600;
 /// Time comparisons allow for status updates that are this many seconds late.
-pub(crate) const SLACK_SECONDS: i64 = 10;
+pub(crate) const STATUS_DELAY_SECONDS: i64 = 10;
 /// A pod with more of its grace period left can hold up a rollout or drain.
 pub(crate) const LONG_GRACE_SECONDS: i64 = 120;
 /// Deletion counts as stuck this long after `deletionTimestamp`, which includes a pod's grace period.
-const STUCK_SECONDS: i64 = 10;
+const STUCK_DELETION_SECONDS: i64 = 10;
 
-pub(crate) fn is_overdue(object: &Value, now: Timestamp) -> bool {
-    elapsed(object.time("/metadata/deletionTimestamp"), now) >= STUCK_SECONDS
+pub(crate) fn is_deletion_stuck(object: &Value, now: Timestamp) -> bool {
+    elapsed(object.time("/metadata/deletionTimestamp"), now) >= STUCK_DELETION_SECONDS
 }
 
 /// Whether a pod has succeeded, or is ready and stable.
@@ -50,6 +50,6 @@ pub(crate) fn is_unstable(pod: &Value, status: &Value, now: Timestamp) -> bool {
     match last.text("/reason") {
         "OOMKilled" => uptime < STABLE_SECONDS,
         _ if is_caused_by_node(pod, last) => false,
-        _ => last_run < STABLE_SECONDS && uptime < STABLE_SECONDS.min(2 * last_run + SLACK_SECONDS),
+        _ => last_run < STABLE_SECONDS && uptime < STABLE_SECONDS.min(2 * last_run + STATUS_DELAY_SECONDS),
     }
 }

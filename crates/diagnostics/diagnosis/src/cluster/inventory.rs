@@ -1,4 +1,4 @@
-//! The [`ClusterSource`] of a scan. It lists each kind once, and answers checks from the lists. Other reads are cached
+//! The [`Source`] of a scan. It lists each kind once, and answers checks from the lists. Other reads are cached
 //! and limited in number.
 
 use std::cell::{Cell, RefCell};
@@ -10,19 +10,19 @@ use jiff::Timestamp;
 use serde_json::Value;
 
 use crate::cluster::object::Object as _;
-use crate::cluster::source::{Connection, Kind, NODE_LEASES, NOTABLE_EVENTS, POD, Query, Resource, Source};
-use crate::cluster::table::{Key, Table};
+use crate::cluster::source::{ConnectResult, Kind, NODE_LEASES, NOTABLE_EVENTS, POD, Query, Resource, Source};
+use crate::cluster::table::{Key, ObjectTable};
 
 /// A scan of more pods than this uses the second value of each limit below.
 const LARGE_SCAN_PODS: usize = 1000;
 /// The limit of reads besides the list of each kind.
 const MAX_READS: [usize; 2] = [1000, 100];
 /// The limit of each expensive check of healthy objects, such as reading logs or connecting to ports.
-const MAX_SAMPLES: [usize; 2] = [200, 10];
+const MAX_EXPENSIVE_CHECKS: [usize; 2] = [200, 10];
 /// The limit of pods that are decoded to run the scheduler's filters.
 const MAX_SCHEDULED_PODS: [usize; 2] = [3000, 0];
 /// The limit of objects and names that are visited without an index.
-const MAX_UNINDEXED: [usize; 2] = [100_000, 10_000];
+const MAX_UNINDEXED_VISITS: [usize; 2] = [100_000, 10_000];
 const MAX_BYTES: usize = 96 << 20;
 /// The size limit of a list that only one check needs.
 const MAX_EXTRA_BYTES: usize = 4 << 20;
@@ -39,17 +39,17 @@ fn cached<T: Clone>(cache: &Cache<T>, key: String, read: impl FnOnce() -> Result
 type Names = Rc<Vec<(String, String)>>;
 
 /// The lists and cached reads of one scan.
-pub struct Inventory<'a> {
+pub struct ScanInventory<'a> {
     source: &'a dyn Source,
     /// The scanned namespace, or empty for the whole cluster.
     namespace: &'a str,
     now: Timestamp,
     is_large: bool,
-    tables: Cache<Rc<Table>>,
+    tables: Cache<Rc<ObjectTable>>,
     names: Cache<Names>,
     objects: Cache<Option<Value>>,
     logs: Cache<String>,
-    connections: Cache<Connection>,
+    connections: Cache<ConnectResult>,
     resources: Cache<Resource>,
     bytes: Cell<usize>,
     reads: Cell<usize>,
@@ -58,7 +58,7 @@ pub struct Inventory<'a> {
     unindexed: Cell<usize>,
 }
 
-impl<'a> Inventory<'a> {
+impl<'a> ScanInventory<'a> {
     /// Fails if pods cannot be listed.
     pub fn new(source: &'a dyn Source, namespace: &'a str, now: Timestamp) -> Result<Self, String> {
         let inventory = Self {
@@ -81,7 +81,7 @@ impl<'a> Inventory<'a> {
         Ok(Self { is_large: inventory.table(POD, namespace)?.objects > LARGE_SCAN_PODS, ..inventory })
     }
 
-    fn charge(&self, used: &Cell<usize>, amount: usize, limits: [usize; 2]) -> Result<(), String> {
+    fn count_against_limit(&self, used: &Cell<usize>, amount: usize, limits: [usize; 2]) -> Result<(), String> {
         if used.get() + amount > limits[usize::from(self.is_large)] {
             return Err(LIMIT_REACHED.to_owned());
         }
@@ -91,13 +91,13 @@ impl<'a> Inventory<'a> {
 
     /// Counts one read against the limits, and returns the underlying source.
     fn remote(&self) -> Result<&dyn Source, String> {
-        self.charge(&self.bytes, 0, [MAX_BYTES; 2])?;
-        self.charge(&self.reads, 1, MAX_READS).map(|()| self.source)
+        self.count_against_limit(&self.bytes, 0, [MAX_BYTES; 2])?;
+        self.count_against_limit(&self.reads, 1, MAX_READS).map(|()| self.source)
     }
 
     /// Counts one expensive check of a healthy object against the limit. Each purpose has its own count.
     pub fn sample(&self, purpose: &'static str) -> Result<(), String> {
-        self.charge(self.samples.borrow_mut().entry(purpose).or_default(), 1, MAX_SAMPLES)
+        self.count_against_limit(self.samples.borrow_mut().entry(purpose).or_default(), 1, MAX_EXPENSIVE_CHECKS)
     }
 
     /// Reads an object that is missing from its kind's list. It may have been created after that list, and be
@@ -112,31 +112,33 @@ impl<'a> Inventory<'a> {
         self.bytes.set(self.bytes.get() + bytes);
     }
 
-    fn covers(&self, namespace: &str) -> bool {
+    fn covers_namespace(&self, namespace: &str) -> bool {
         self.namespace.is_empty() || self.namespace == namespace
     }
 
-    fn load(&self, query: Query<'_>, is_extra: bool) -> Result<Rc<Table>, String> {
+    fn load(&self, query: Query<'_>, is_extra: bool) -> Result<Rc<ObjectTable>, String> {
         let Query { kind, namespace, labels, fields } = query;
         cached(&self.tables, format!("{} {} {namespace} {labels} {fields}", kind.plural, kind.group), || {
             let free = MAX_BYTES.saturating_sub(self.bytes.get());
             let (source, max_bytes) = if is_extra { (self.remote()?, MAX_EXTRA_BYTES) } else { (self.source, free) };
-            Table::load(source, query, max_bytes, self.now).inspect(|table| self.count_bytes(table.bytes)).map(Rc::new)
+            ObjectTable::load(source, query, max_bytes, self.now)
+                .inspect(|table| self.count_bytes(table.bytes))
+                .map(Rc::new)
         })
     }
 
     /// A table that includes the objects of `namespace`.
-    pub fn table(&self, kind: Kind<'_>, namespace: &str) -> Result<Rc<Table>, String> {
+    pub fn table(&self, kind: Kind<'_>, namespace: &str) -> Result<Rc<ObjectTable>, String> {
         let fields = if kind.kind == "Event" { NOTABLE_EVENTS } else { "" };
-        let scope = if self.covers(namespace) { self.namespace } else { namespace };
-        self.load(kind.within(scope).fields(fields), !self.covers(namespace))
+        let scope = if self.covers_namespace(namespace) { self.namespace } else { namespace };
+        self.load(kind.within(scope).fields(fields), !self.covers_namespace(namespace))
     }
 
     /// The sorted namespaces and names of a kind, including those in `namespace`.
     pub(crate) fn all_names(&self, kind: Kind<'_>, namespace: &str) -> Result<Names, String> {
-        let scope = if self.covers(namespace) { self.namespace } else { namespace };
+        let scope = if self.covers_namespace(namespace) { self.namespace } else { namespace };
         cached(&self.names, format!("{} {scope}", kind.plural), || {
-            let source = if self.covers(namespace) { self.source } else { self.remote()? };
+            let source = if self.covers_namespace(namespace) { self.source } else { self.remote()? };
             let mut names = source.names(kind.within(scope))?;
             names.sort();
             Ok(Rc::new(names))
@@ -148,8 +150,8 @@ impl<'a> Inventory<'a> {
         Some(self.all_names(kind, namespace).ok()?.binary_search(&(namespace.to_owned(), name.to_owned())).is_ok())
     }
 
-    /// Like [`ClusterSource::list`], but may leave out objects that lack one of `keys`.
-    pub(crate) fn list_by(
+    /// Like [`Source::list`], but may leave out objects that lack one of `keys`.
+    pub(crate) fn list_by_index(
         &self,
         query: Query<'_>,
         keys: &[Key<'_>],
@@ -171,7 +173,7 @@ impl<'a> Inventory<'a> {
         };
         let rows = table.find(query.namespace, &keys);
         if keys.is_empty() {
-            self.charge(&self.unindexed, rows.len(), MAX_UNINDEXED)?;
+            self.count_against_limit(&self.unindexed, rows.len(), MAX_UNINDEXED_VISITS)?;
         }
         rows.iter().map(|row| row.parse(query.kind)).filter(|it| it.is_selected_by(&selector)).for_each(visit);
         Ok(())
@@ -179,19 +181,19 @@ impl<'a> Inventory<'a> {
 
     /// Counts the pods of `query` against the limit, because a run of the scheduler's filters decodes them.
     pub(crate) fn reserve_snapshot(&self, query: Query<'_>) -> Result<(), String> {
-        self.charge(&self.scheduled_pods, 1, MAX_SCHEDULED_PODS)?;
-        self.charge(&self.scheduled_pods, self.load(query, true)?.objects, MAX_SCHEDULED_PODS)
+        self.count_against_limit(&self.scheduled_pods, 1, MAX_SCHEDULED_PODS)?;
+        self.count_against_limit(&self.scheduled_pods, self.load(query, true)?.objects, MAX_SCHEDULED_PODS)
     }
 }
 
-impl Source for Inventory<'_> {
+impl Source for ScanInventory<'_> {
     fn get(&self, kind: Kind<'_>, namespace: &str, name: &str) -> Result<Option<Value>, String> {
         match kind.kind {
             _ if name.is_empty() => return Ok(None),
             // A scan needs the Lease of every node, so those are listed.
             "Lease" if namespace != NODE_LEASES => {}
             "PodMetrics" => {}
-            _ if !self.covers(namespace) && !namespace.is_empty() => {}
+            _ if !self.covers_namespace(namespace) && !namespace.is_empty() => {}
             "ConfigMap" | "Secret" if self.exists(kind, namespace, name) == Some(false) => return Ok(None),
             "ConfigMap" | "Secret" => {}
             _ => {
@@ -213,7 +215,7 @@ impl Source for Inventory<'_> {
     }
 
     fn list(&self, query: Query<'_>, visit: &mut dyn FnMut(Value)) -> Result<(), String> {
-        self.list_by(query, &[], visit)
+        self.list_by_index(query, &[], visit)
     }
 
     fn names(&self, query: Query<'_>) -> Result<Vec<(String, String)>, String> {
@@ -224,7 +226,7 @@ impl Source for Inventory<'_> {
         let all = self.all_names(query.kind, query.namespace)?;
         let rest = &all[all.partition_point(|(namespace, _)| namespace.as_str() < query.namespace)..];
         let count = rest.partition_point(|(namespace, _)| query.namespace.is_empty() || namespace == query.namespace);
-        self.charge(&self.unindexed, count, MAX_UNINDEXED).map(|()| rest[..count].to_vec())
+        self.count_against_limit(&self.unindexed, count, MAX_UNINDEXED_VISITS).map(|()| rest[..count].to_vec())
     }
 
     fn logs(&self, namespace: &str, pod: &str, container: &str, previous: bool) -> Result<String, String> {
@@ -233,25 +235,25 @@ impl Source for Inventory<'_> {
         })
     }
 
-    fn resolve(&self, name: &str) -> Result<Resource, String> {
-        cached(&self.resources, name.to_owned(), || self.remote()?.resolve(name))
+    fn resolve_resource(&self, name: &str) -> Result<Resource, String> {
+        cached(&self.resources, name.to_owned(), || self.remote()?.resolve_resource(name))
     }
 
-    fn connect(&self, namespace: &str, pod: &str, port: u16, is_http: bool) -> Result<Connection, String> {
+    fn connect(&self, namespace: &str, pod: &str, port: u16, is_http: bool) -> Result<ConnectResult, String> {
         cached(&self.connections, format!("{namespace} {pod} {port}"), || {
             self.remote()?.connect(namespace, pod, port, is_http)
         })
     }
 
-    fn versions(&self, kind: Kind<'_>, namespace: &str, name: &str) -> Result<Vec<Value>, String> {
-        self.remote()?.versions(kind, namespace, name)
+    fn object_history(&self, kind: Kind<'_>, namespace: &str, name: &str) -> Result<Vec<Value>, String> {
+        self.remote()?.object_history(kind, namespace, name)
     }
 
     fn changes(&self, namespace: &str, with_controllers: bool) -> Result<Vec<Value>, String> {
         self.source.changes(namespace, with_controllers)
     }
 
-    fn changes_in(&self, namespaces: &[&str]) -> Result<Vec<Value>, String> {
-        self.source.changes_in(namespaces)
+    fn changes_in_namespaces(&self, namespaces: &[&str]) -> Result<Vec<Value>, String> {
+        self.source.changes_in_namespaces(namespaces)
     }
 }

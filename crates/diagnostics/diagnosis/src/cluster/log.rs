@@ -169,7 +169,7 @@ pub(crate) fn is_stack_frame(line: &str) -> bool {
         || (text.len() < line.len() && starts(&["at ", "from ", "... ", "/", "raise ", "throw ", "^"]))
 }
 
-pub fn failure(line: &str) -> Option<Failure> {
+pub fn classify_failure(line: &str) -> Option<Failure> {
     let line = line[..line.floor_char_boundary(MAX_SCANNED_BYTES)].to_ascii_lowercase();
     FAILURES.iter().find(|(_, fragments)| fragments.iter().any(|it| line.contains(it))).map(|(failure, _)| *failure)
 }
@@ -266,7 +266,7 @@ fn normalize_line(line: &str) -> String {
 }
 
 /// The errors and warnings of a log, most relevant first.
-pub fn messages(log: &str) -> Vec<Message> {
+pub fn ranked_error_messages(log: &str) -> Vec<Message> {
     let (mut found, mut lines_after) = (BTreeMap::<String, Message>::new(), 0);
     let lines = Vec::from_iter(log.lines().map(split).filter(|(_, it)| !it.trim().is_empty() && !is_stack_frame(it)));
     for (position, (time, text)) in lines.into_iter().enumerate().rev() {
@@ -280,7 +280,7 @@ pub fn messages(log: &str) -> Vec<Message> {
         let message = found.entry(shape).or_insert_with(|| Message {
             text: text.trim().to_owned(),
             severity,
-            failure: failure(&line),
+            failure: classify_failure(&line),
             count: 0,
             lines_after,
             is_interleaved: false,

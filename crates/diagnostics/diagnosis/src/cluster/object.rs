@@ -6,10 +6,10 @@ use jiff::Timestamp;
 use serde_json::Value;
 
 /// In a scan, this field of a healthy pod counts the equal pods that it stands for.
-pub(crate) const COPIES: &str = "scanCopies";
+pub(crate) const POD_COPIES_FIELD: &str = "scanCopies";
 
 /// This annotation lists the causes that a diagnosis must not report for an object.
-pub const SILENCE: &str = "coxswain.io/why-silence";
+pub const SILENCE_ANNOTATION: &str = "coxswain.io/why-silence";
 
 /// Reads the fields of an object, or of a part of one, by JSON pointer.
 pub trait Object {
@@ -158,7 +158,7 @@ pub(crate) fn secret_value(secret: &Value, key: &str) -> String {
 /// A ReplicaSet keeps its copy of a Deployment's annotation after that is removed, so the copy does not count.
 pub(crate) fn silenced_causes(object: &Value) -> &str {
     let is_copy = object["kind"] == "ReplicaSet" && object.has("/metadata/ownerReferences/0");
-    if is_copy { "" } else { object["metadata"]["annotations"][SILENCE].text("") }
+    if is_copy { "" } else { object["metadata"]["annotations"][SILENCE_ANNOTATION].text("") }
 }
 
 /// The protocol of a container, Service or endpoint port.

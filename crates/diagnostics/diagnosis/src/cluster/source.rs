@@ -21,7 +21,7 @@ pub trait Source {
     /// Reads the last log lines of a container's current or previous instance. Each may start with a timestamp.
     fn logs(&self, namespace: &str, pod: &str, container: &str, previous: bool) -> Result<String, String>;
     /// Looks up `PLURAL.GROUP` in discovery.
-    fn resolve(&self, name: &str) -> Result<Resource, String>;
+    fn resolve_resource(&self, name: &str) -> Result<Resource, String>;
 
     /// Like [`Self::list`], with each object as JSON text. Fails with the first error of `visit`.
     fn list_json(&self, query: Query<'_>, visit: &mut dyn FnMut(&[u8]) -> Result<(), String>) -> Result<(), String> {
@@ -43,24 +43,24 @@ pub trait Source {
     /// The resource types of CRDs, with one discovery lookup for each.
     fn crd_kinds(&self) -> Result<Vec<Resource>, String> {
         // A CRD that is not established has no objects to list.
-        Ok(self.names(CRD.within(""))?.iter().filter_map(|(_, name)| self.resolve(name).ok()).collect())
+        Ok(self.names(CRD.within(""))?.iter().filter_map(|(_, name)| self.resolve_resource(name).ok()).collect())
     }
 
     /// Announces the next calls of [`Self::list_json`], so that their requests can run at the same time.
     fn prefetch(&self, _queries: &[Query<'_>]) {}
 
     /// Connects to a TCP port of a pod. Sends a plain HTTP request only if the port is expected to serve HTTP.
-    fn connect(&self, _namespace: &str, _pod: &str, _port: u16, _is_http: bool) -> Result<Connection, String> {
+    fn connect(&self, _namespace: &str, _pod: &str, _port: u16, _is_http: bool) -> Result<ConnectResult, String> {
         Err(UNSUPPORTED.to_owned())
     }
 
     /// Reads a document of a node's kubelet, such as `stats/summary`.
-    fn kubelet(&self, _node: &str, _path: &str) -> Result<String, String> {
+    fn read_kubelet_path(&self, _node: &str, _path: &str) -> Result<String, String> {
         Err(UNSUPPORTED.to_owned())
     }
 
     /// Reads the `versions` of an object's history, oldest first.
-    fn versions(&self, _kind: Kind<'_>, _namespace: &str, _name: &str) -> Result<Vec<Value>, String> {
+    fn object_history(&self, _kind: Kind<'_>, _namespace: &str, _name: &str) -> Result<Vec<Value>, String> {
         Err(UNSUPPORTED.to_owned())
     }
 
@@ -71,14 +71,14 @@ pub trait Source {
     }
 
     /// Reads users' changes from the cluster's timeline, at least in these namespaces. `""` is the cluster scope.
-    fn changes_in(&self, _namespaces: &[&str]) -> Result<Vec<Value>, String> {
+    fn changes_in_namespaces(&self, _namespaces: &[&str]) -> Result<Vec<Value>, String> {
         self.changes("", false)
     }
 }
 
-/// The result of [`ClusterSource::connect`].
+/// The result of [`Source::connect`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Connection {
+pub enum ConnectResult {
     /// Nothing listens on the port.
     Refused,
     /// The port is open.
@@ -172,7 +172,7 @@ impl<'a> Query<'a> {
     }
 }
 
-/// Like [`ClusterSource::list`], but fails with the first error of `visit`.
+/// Like [`Source::list`], but fails with the first error of `visit`.
 pub(crate) fn try_list(
     source: &(impl Source + ?Sized),
     query: Query<'_>,

@@ -7,7 +7,7 @@ use serde_json::Value;
 use skim::Fields::{self, All, Except, Only};
 
 use crate::cluster::health::is_healthy;
-use crate::cluster::object::{COPIES, Object as _, statuses};
+use crate::cluster::object::{Object as _, POD_COPIES_FIELD, statuses};
 use crate::cluster::source::{Kind, Query, Source};
 
 /// Leaves out the large fields that no check reads.
@@ -93,7 +93,7 @@ impl Key<'_> {
     }
 }
 
-pub(crate) struct Row {
+pub(crate) struct CachedObject {
     json: String,
     namespace: String,
     pub name: String,
@@ -105,12 +105,12 @@ pub(crate) struct Row {
     pub is_unhealthy: bool,
 }
 
-impl Row {
+impl CachedObject {
     /// The object, with its type and its number of [`POD_COPIES_FIELD`].
     pub fn parse(&self, kind: Kind<'_>) -> Value {
         let mut object = kind.add_type_meta(self.json.parse().unwrap_or_default());
         if object.is_object() {
-            object[COPIES] = self.copies.into();
+            object[POD_COPIES_FIELD] = self.copies.into();
         }
         object
     }
@@ -118,9 +118,9 @@ impl Row {
 
 /// The result of one list.
 #[derive(Default)]
-pub struct Table {
+pub struct ObjectTable {
     /// The objects, in the order in which the API server listed them.
-    pub rows: Vec<Row>,
+    pub rows: Vec<CachedObject>,
     /// The number of objects, including copies.
     pub objects: usize,
     /// The size of the text that is kept.
@@ -139,7 +139,7 @@ pub fn prune(json: &[u8], fields: Fields) -> Option<String> {
     String::from_utf8(kept).ok()
 }
 
-impl Table {
+impl ObjectTable {
     /// Fails if the list cannot be read, or needs more than `max_bytes`.
     pub fn load(source: &dyn Source, query: Query<'_>, max_bytes: usize, now: Timestamp) -> Result<Self, String> {
         let mut table = Self::default();
@@ -173,14 +173,21 @@ impl Table {
         let json = prune(json, KEPT_FIELDS)?;
         let object: Value = prune(json.as_bytes(), INDEXED_FIELDS)?.parse().ok()?;
         let namespace = object.namespace().to_owned();
-        for key in keys(&object) {
+        for key in index_keys(&object) {
             self.index.entry(key.within(&namespace)).or_default().push(self.rows.len());
         }
         let is_workload =
             |owner: &Value| matches!(owner.group(), "apps" | "batch") || owner["kind"] == "ReplicationController";
         let is_dependent = object.items("/metadata/ownerReferences").any(is_workload) && !object.is_deleted();
         self.bytes += json.len();
-        self.rows.push(Row { json, namespace, name: object.name().to_owned(), copies: 0, is_dependent, is_unhealthy });
+        self.rows.push(CachedObject {
+            json,
+            namespace,
+            name: object.name().to_owned(),
+            copies: 0,
+            is_dependent,
+            is_unhealthy,
+        });
         Some(())
     }
 
@@ -193,8 +200,8 @@ impl Table {
         }
     }
 
-    /// The rows that match the most selective of `keys`. Across namespaces, only [`IndexKey::Parent`] narrows them.
-    pub fn find(&self, namespace: &str, keys: &[Key<'_>]) -> Vec<&Row> {
+    /// The rows that match the most selective of `keys`. Across namespaces, only [`Key::Parent`] narrows them.
+    pub fn find(&self, namespace: &str, keys: &[Key<'_>]) -> Vec<&CachedObject> {
         let is_across = namespace.is_empty() && self.rows.first().is_some_and(|row| !row.namespace.is_empty());
         let usable = keys.iter().chain(&[Key::Any]).filter(|key| !is_across || matches!(key, Key::Parent(_)));
         let lists = usable.map(|key| self.index.get(&key.within(namespace)).map(Vec::as_slice).unwrap_or_default());
@@ -205,7 +212,7 @@ impl Table {
     }
 }
 
-fn keys(object: &Value) -> Vec<Key<'_>> {
+fn index_keys(object: &Value) -> Vec<Key<'_>> {
     let mut keys = vec![Key::Any, Key::Name(object.name())];
     keys.extend(object.pairs("/metadata/labels").into_iter().map(|(key, value)| Key::Label(key, value)));
     keys.extend(

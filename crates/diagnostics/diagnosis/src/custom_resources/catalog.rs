@@ -19,15 +19,15 @@ const MAX_BYTES: usize = 32 << 20;
 const CONCURRENT_LISTS: usize = 8;
 const METADATA: Fields =
     Only(&[("name", All), ("namespace", All), ("uid", All), ("generation", All), ("deletionTimestamp", All)]);
-const NAMED: Fields = Only(&[("name", All), ("namespace", All)]);
+const NAME_FIELDS: Fields = Only(&[("name", All), ("namespace", All)]);
 const SPEC: Fields = Only(&[
-    ("destination", NAMED),
+    ("destination", NAME_FIELDS),
     ("paused", All),
     ("secretName", All),
     ("suspend", All),
-    ("target", NAMED),
+    ("target", NAME_FIELDS),
     ("type", All),
-    ("writeConnectionSecretToRef", NAMED),
+    ("writeConnectionSecretToRef", NAME_FIELDS),
 ]);
 /// Only these fields of a healthy object are parsed.
 const SUMMARY_FIELDS: Fields = Only(&[("metadata", METADATA), ("spec", SPEC), ("status", status::HEALTH_FIELDS)]);
@@ -58,7 +58,7 @@ fn parse_object(json: &str, resource: &Resource) -> Option<Value> {
     json.parse().ok().filter(Value::is_object).map(|object| resource.as_kind().add_type_meta(object))
 }
 
-pub type Listing = Result<Rc<Vec<Entry>>, String>;
+pub type ListResult = Result<Rc<Vec<Entry>>, String>;
 
 pub struct Catalog<'a> {
     source: &'a dyn Source,
@@ -67,7 +67,7 @@ pub struct Catalog<'a> {
     /// The UIDs of objects that need attention because of their events.
     warned: BTreeSet<String>,
     kinds: OnceCell<Result<Vec<Rc<Resource>>, String>>,
-    lists: RefCell<BTreeMap<(String, String, String), Listing>>,
+    lists: RefCell<BTreeMap<(String, String, String), ListResult>>,
     bytes: Cell<usize>,
 }
 
@@ -85,7 +85,7 @@ impl<'a> Catalog<'a> {
     }
 
     /// Lists each kind. The results include the objects of `namespace`, and may include others.
-    pub fn list(&self, kinds: &[Rc<Resource>], namespace: &str) -> Vec<Listing> {
+    pub fn list(&self, kinds: &[Rc<Resource>], namespace: &str) -> Vec<ListResult> {
         let scope = |kind: &Resource| if self.is_cluster_wide || !kind.namespaced { "" } else { namespace };
         let key = |kind: &Resource| (kind.group.clone(), kind.plural.clone(), scope(kind).to_owned());
         let mut lists = self.lists.borrow_mut();
@@ -97,7 +97,7 @@ impl<'a> Catalog<'a> {
         kinds.iter().map(|kind| lists[&key(kind)].clone()).collect()
     }
 
-    fn load(&self, resource: &Rc<Resource>, namespace: &str) -> Listing {
+    fn load(&self, resource: &Rc<Resource>, namespace: &str) -> ListResult {
         let mut entries = Vec::new();
         self.source.list_json(resource.as_kind().within(namespace), &mut |json| {
             let entry = self.entry(resource, json).ok_or("the list has an invalid item")?;

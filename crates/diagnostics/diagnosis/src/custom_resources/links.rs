@@ -45,36 +45,36 @@ impl Link {
         Self::new(object, object.at("/metadata/ownerReferences/0"), "")
     }
 
-    pub fn is(&self, kind: &str, namespace: &str, name: &str) -> bool {
+    pub fn refers_to(&self, kind: &str, namespace: &str, name: &str) -> bool {
         self.kind.eq_ignore_ascii_case(kind) && self.namespace == namespace && self.name == name
     }
 }
 
 pub fn inputs(object: &Value) -> Vec<Link> {
     let mut links = Vec::new();
-    walk(object, &object["spec"], &mut vec!["spec"], &mut links);
+    collect_references(object, &object["spec"], &mut vec!["spec"], &mut links);
     links
 }
 
-fn walk<'a>(object: &Value, value: &'a Value, path: &mut Vec<&'a str>, links: &mut Vec<Link>) {
+fn collect_references<'a>(object: &Value, value: &'a Value, path: &mut Vec<&'a str>, links: &mut Vec<Link>) {
     if let Value::Array(items) = value {
-        return items.iter().for_each(|item| walk(object, item, path, links));
+        return items.iter().for_each(|item| collect_references(object, item, path, links));
     }
     if links.len() >= MAX_LINKS || path.len() > MAX_DEPTH || value.flag("/optional") {
         return;
     }
-    links.extend(link(object, value, path));
+    links.extend(parse_reference(object, value, path));
     // The template of a schedule is the spec of each run.
     let is_searched =
         |key: &str| !EMBEDDED_OBJECT_FIELDS.contains(&key) || (key == "template" && value.has("/schedule"));
     for (key, member) in value.as_object().into_iter().flatten().filter(|(key, _)| is_searched(key)) {
         path.push(key);
-        walk(object, member, path, links);
+        collect_references(object, member, path, links);
         path.pop();
     }
 }
 
-fn link(object: &Value, value: &Value, path: &[&str]) -> Option<Link> {
+fn parse_reference(object: &Value, value: &Value, path: &[&str]) -> Option<Link> {
     let (key, field) = (*path.last()?, path.join("."));
     let pointer = format!("/{}", path.join("/"));
     let is_output = rows_with("output", object.group(), object.text("/kind")).any(|row| row[2] == pointer);
@@ -97,7 +97,7 @@ fn link(object: &Value, value: &Value, path: &[&str]) -> Option<Link> {
 
 /// The objects that its controller should create.
 pub fn outputs(object: &Value) -> Vec<Link> {
-    let mut links = deployed(object);
+    let mut links = deployed_objects(object);
     for [_, kind, names] in rows_with("output", object.group(), object.text("/kind")) {
         links.extend(names.split(',').filter_map(|name| match name {
             // An ExternalSecret's target has the same name by default.
@@ -110,7 +110,7 @@ pub fn outputs(object: &Value) -> Vec<Link> {
 }
 
 /// The objects that Argo CD or Flux has applied to this cluster.
-pub fn deployed(object: &Value) -> Vec<Link> {
+pub fn deployed_objects(object: &Value) -> Vec<Link> {
     let destination = object.at("/spec/destination");
     let is_local = destination["name"] == "in-cluster" || destination.text("/server").contains("kubernetes.default");
     let resources = object.items("/status/resources").filter(|_| is_local);
@@ -132,7 +132,7 @@ pub fn words(message: &str) -> impl Iterator<Item = &str> {
 }
 
 /// The objects that a message names as `Kind/namespace/name` or `Kind 'namespace/name'`, as Flux does.
-pub fn mentioned(message: &str) -> Vec<Link> {
+pub fn objects_in_message(message: &str) -> Vec<Link> {
     let pairs = [""].into_iter().chain(words(message)).zip(words(message));
     let links = pairs.filter_map(|(previous, word)| {
         let (kind, namespace, name) = match Vec::from_iter(word.split('/'))[..] {

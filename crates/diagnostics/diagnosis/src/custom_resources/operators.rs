@@ -26,12 +26,12 @@ pub fn rows_with(tag: &str, group: &str, item: &str) -> impl Iterator<Item = Row
 }
 
 /// The comma-separated name suffixes of the workload that reconciles a known kind.
-pub fn controller(object: &Value) -> Option<&'static str> {
+pub fn controller_name_suffixes(object: &Value) -> Option<&'static str> {
     rows_with("controller", object.group(), object.text("/kind")).next().map(|row| row[1])
 }
 
 /// Whether the kind deploys other objects, as those of Flux and Argo CD do.
-pub fn is_deployer(group: &str, kind: &str) -> bool {
+pub fn is_gitops_deployer(group: &str, kind: &str) -> bool {
     rows_with("deployer", group, kind).next().is_some()
 }
 

@@ -35,7 +35,7 @@ const STATE_FIELDS: [&str; 5] =
 const GOOD_STATES: [&str; 10] =
     ["active", "available", "completed", "enabled", "green", "healthy", "ready", "running", "succeeded", "valid"];
 const BAD_STATES: [&str; 5] = ["degraded", "notready", "red", "unavailable", "unhealthy"];
-const BAD_STATE_PARTS: [&str; 5] = ["error", "failed", "failure", "invalid", "unrecoverable"];
+const BAD_STATE_FRAGMENTS: [&str; 5] = ["error", "failed", "failure", "invalid", "unrecoverable"];
 /// When a resource that runs once, such as a backup, ended.
 const END_TIMES: [&str; 5] = ["completionTime", "completionTimestamp", "failureTime", "finishedAt", "stoppedAt"];
 
@@ -123,7 +123,7 @@ pub fn failures(object: &Value) -> Vec<Failure> {
         STATE_FIELDS.into_iter().filter(|at| *at != STATE_FIELDS[4] || object.text("/status/sync/status") != "Synced")
     {
         let state = object.text(at).to_lowercase();
-        if BAD_STATES.contains(&&*state) || BAD_STATE_PARTS.iter().any(|part| state.contains(part)) {
+        if BAD_STATES.contains(&&*state) || BAD_STATE_FRAGMENTS.iter().any(|part| state.contains(part)) {
             let state = format!("{} {}", at[1..].replace('/', "."), object.text(at));
             all.push(Failure { state, evidence: String::new(), is_overall: at != STATE_FIELDS[4] });
         }
@@ -135,7 +135,7 @@ pub fn failures(object: &Value) -> Vec<Failure> {
 }
 
 /// The phase and the messages outside the conditions.
-pub fn details(object: &Value) -> Vec<String> {
+pub fn status_details(object: &Value) -> Vec<String> {
     let fields = ["phase", "phaseReason", "reason", "message", "error", "failureReason", "validationErrors", "health"];
     let operation = matches!(object.text(STATE_FIELDS[4]), "Failed" | "Error").then_some("operationState");
     let lines = fields.into_iter().chain(operation).filter_map(|field| {
@@ -147,7 +147,7 @@ pub fn details(object: &Value) -> Vec<String> {
 }
 
 /// Describes a state that is neither healthy nor a failure.
-pub fn progress(object: &Value) -> Option<String> {
+pub fn describe_progress(object: &Value) -> Option<String> {
     let is_unknown = |it: &&Value| it["status"] == "Unknown" && GOOD_IF_TRUE.contains(&it.text("/type"));
     if let Some(condition) = conditions(object).find(is_unknown) {
         return Some(format!("has condition {}=Unknown {}", condition.text("/type"), text::reason(condition)));
@@ -157,13 +157,13 @@ pub fn progress(object: &Value) -> Option<String> {
 }
 
 /// Whether the controller has not seen the current spec.
-pub fn is_unprocessed(object: &Value) -> bool {
+pub fn is_unreconciled(object: &Value) -> bool {
     let parts = conditions(object).chain([&object["status"]]);
     match parts.filter_map(|it| it["observedGeneration"].as_i64()).max() {
         // Flux does not reconcile a HelmRepository of type oci.
         _ if object.text("/spec/type") == "oci" || is_suspended(object) => false,
         Some(observed) if observed != 0 => observed < object.int("/metadata/generation"),
-        _ => operators::controller(object).is_some() && !has_state(object),
+        _ => operators::controller_name_suffixes(object).is_some() && !has_state(object),
     }
 }
 
@@ -174,7 +174,7 @@ pub fn has_state(object: &Value) -> bool {
 pub fn needs_attention(object: &Value) -> bool {
     object.is_deleted()
         || !failures(object).is_empty()
-        || is_unprocessed(object)
+        || is_unreconciled(object)
         || matches!(object.text("/status/health/status"), "Missing" | "Progressing")
 }
 

@@ -13,8 +13,8 @@ pub fn last_write(object: &Value) -> Option<Timestamp> {
 }
 
 /// The object as it was at `time`, if the history has it. A Secret has its keys, but not its values.
-pub fn at(source: &dyn Source, kind: Kind<'_>, object: &Value, time: Timestamp) -> Option<Value> {
-    let versions = source.versions(kind, object.namespace(), object.name()).ok()?;
+pub fn object_at_time(source: &dyn Source, kind: Kind<'_>, object: &Value, time: Timestamp) -> Option<Value> {
+    let versions = source.object_history(kind, object.namespace(), object.name()).ok()?;
     let written = |version: &Value| version.time("/time").or_else(|| last_write(&version["object"]));
     let version = versions.iter().rfind(|version| written(version).is_some_and(|written| written <= time))?;
     (version["operation"] != "Deleted").then(|| version["object"].clone())

@@ -67,7 +67,7 @@ impl Events {
         Self::read(cx, namespace, NOTABLE_EVENTS, key)
     }
 
-    /// Like [`Self::of`], but a scan uses [`Self::notable_by_key`].
+    /// Like [`Self::of`], but a scan uses [`Self::notable`].
     pub(crate) fn notable_of(cx: &mut Investigation<'_>, object: &Value) -> Self {
         let key = Key::Parent(object.uid());
         if cx.is_scan() { Self::read(cx, object.namespace(), NOTABLE_EVENTS, key) } else { Self::of(cx, object) }
@@ -81,7 +81,7 @@ impl Events {
             _ => true,
         };
         let indexed = Some(key).filter(|key| !matches!(key, Key::Any));
-        cx.list_by(EVENT.within(namespace).fields(fields), indexed.as_slice(), &mut |event| {
+        cx.list_by_index(EVENT.within(namespace).fields(fields), indexed.as_slice(), &mut |event| {
             events.extend(Some(Event::new(&event, now)).filter(|event| event.age < STALE_SECONDS && is_wanted(event)));
             events.sort_by_key(|event| (event.age, Reverse(event.is_warning)));
             events.truncate(MAX_EVENTS);
@@ -90,7 +90,7 @@ impl Events {
     }
 
     /// Drops the events from before an object was created.
-    pub fn since(&mut self, object: &Value, now: Timestamp) {
+    pub fn retain_since_creation(&mut self, object: &Value, now: Timestamp) {
         let created = object.created();
         self.0.retain(|event| created.is_none() || event.age <= elapsed(created, now));
     }

@@ -9,7 +9,7 @@ use crate::evidence::investigation::Investigation;
 use crate::evidence::related;
 
 const PRIMARY: [&str; 4] = ["primary", "master", "leader", "writer"];
-const SECONDARY: [&str; 6] = ["replica", "standby", "secondary", "slave", "follower", "reader"];
+const REPLICA_ROLE_NAMES: [&str; 6] = ["replica", "standby", "secondary", "slave", "follower", "reader"];
 const HOST_DAEMONS: [&str; 4] = ["etcd", "kube-controller-manager", "kube-proxy", "kube-scheduler"];
 
 /// Whether a Service exists only to let Prometheus find a daemon that many clusters run outside pods.
@@ -33,7 +33,7 @@ pub fn is_scaled_to_zero(cx: &mut Investigation<'_>, namespace: &str, selector: 
 /// a database that has only a primary.
 pub fn is_expected_empty(cx: &mut Investigation<'_>, service: &Value) -> bool {
     let (roles, rest): (Vec<_>, Vec<_>) =
-        service.pairs("/spec/selector").into_iter().partition(|it| SECONDARY.contains(&it.1));
+        service.pairs("/spec/selector").into_iter().partition(|it| REPLICA_ROLE_NAMES.contains(&it.1));
     if let Some(owner) = related::owner(cx, service) {
         let is_idle = status::is_suspended(&owner) || !roles.iter().chain(&rest).any(|it| PRIMARY.contains(&it.1));
         return is_idle && status::has_state(&owner) && status::failures(&owner).is_empty();
@@ -46,7 +46,7 @@ pub fn is_expected_empty(cx: &mut Investigation<'_>, service: &Value) -> bool {
 
 /// Whether an operator moves the pods of a PodDisruptionBudget itself when their node is cordoned, as CloudNativePG
 /// does with a primary that has a replica.
-pub fn is_operator_budget(cx: &mut Investigation<'_>, budget: &Value) -> bool {
+pub fn is_operator_managed_pdb(cx: &mut Investigation<'_>, budget: &Value) -> bool {
     let is_owned = operators::has_custom_owner(budget);
     let is_for_primary = budget.pairs("/spec/selector/matchLabels").iter().any(|it| PRIMARY.contains(&it.1));
     budget.int("/status/currentHealthy") >= budget.int("/status/expectedPods").max(1)

@@ -6,7 +6,7 @@ use std::rc::Rc;
 use jiff::Timestamp;
 use serde_json::Value;
 
-use crate::cluster::inventory::Inventory;
+use crate::cluster::inventory::ScanInventory;
 use crate::cluster::object::{Object as _, elapsed, silenced_causes};
 use crate::cluster::source::{Kind, Query, Source};
 use crate::cluster::table::Key;
@@ -14,12 +14,12 @@ use crate::custom_resources::catalog::Catalog;
 use crate::custom_resources::links::Link;
 use crate::findings::outcome::{Diagnosis, Remarks};
 use crate::findings::problem::{Certainty, Problem, ProblemMeta};
-use crate::findings::report::{Cause, Reference, Unchecked};
+use crate::findings::report::{Cause, Reference, SkippedCheck};
 use crate::syntax::text;
 
 /// The limit of objects that one diagnosis follows.
 const MAX_OBJECTS: usize = 100;
-/// The limit of objects that [`Investigation::list_filtered`] keeps from one list.
+/// The limit of objects that [`Investigation::select`] keeps from one list.
 const MAX_SELECTED: usize = 20;
 /// The limit of notes, and of required and optional reads that failed.
 const MAX_REMARKS: usize = 50;
@@ -66,7 +66,7 @@ impl PathEntry {
 pub struct Investigation<'a> {
     pub source: &'a dyn Source,
     /// The cached lists of a scan, which are then also the `source`. `None` outside a scan.
-    pub inventory: Option<&'a Inventory<'a>>,
+    pub inventory: Option<&'a ScanInventory<'a>>,
     pub catalog: Catalog<'a>,
     pub now: Timestamp,
     /// Causes and suspicions.
@@ -84,7 +84,7 @@ pub struct Investigation<'a> {
     /// Increases with each cause, and each revisit of an object that led to one. See [`Self::finds_cause`].
     causes: usize,
     remarks: Remarks,
-    /// Whether an optional check is running. See [`Self::optional_check`].
+    /// Whether an optional check is running. See [`Self::optional`].
     is_optional: bool,
     /// The highest certainty that a new finding can get. [`Self::cap_certainty`] lowers it.
     max_certainty: Certainty,
@@ -123,7 +123,7 @@ impl<'a> Investigation<'a> {
     }
 
     /// Whether the current object is the one that the user named.
-    pub fn is_target(&self) -> bool {
+    pub fn is_requested_object(&self) -> bool {
         self.path.len() == 1 && !self.is_scan()
     }
 
@@ -150,7 +150,7 @@ impl<'a> Investigation<'a> {
     }
 
     /// Whether an expensive check of a healthy object may run. A scan limits their number.
-    pub fn may_sample(&mut self, what: &'static str) -> bool {
+    pub fn may_run_expensive_check(&mut self, what: &'static str) -> bool {
         let permit = self.inventory.map_or(Ok(()), |inventory| inventory.sample(what));
         self.or_not_examined(what, permit).is_some()
     }
@@ -161,7 +161,7 @@ impl<'a> Investigation<'a> {
         self.finds_cause(|cx| cx.read_optional(check))
     }
 
-    /// Like [`Self::optional_check`], but returns the result of `read`.
+    /// Like [`Self::optional`], but returns the result of `read`.
     pub fn read_optional<T>(&mut self, read: impl FnOnce(&mut Self) -> T) -> T {
         let outer = std::mem::replace(&mut self.is_optional, true);
         let result = read(self);
@@ -225,7 +225,7 @@ impl<'a> Investigation<'a> {
         self.causes > before
     }
 
-    fn current(&self) -> Reference {
+    fn current_object(&self) -> Reference {
         self.path.last().map(|step| step.object.clone()).unwrap_or_default()
     }
 
@@ -236,7 +236,7 @@ impl<'a> Investigation<'a> {
 
     /// Records a problem of any certainty at the current object.
     pub fn suspect(&mut self, certainty: Certainty, cause: Cause, summary: &str) -> &mut Problem {
-        let (object, index) = (self.current(), self.findings.len());
+        let (object, index) = (self.current_object(), self.findings.len());
         let mut path = Vec::from_iter(self.path.iter().map(|step| step.object.clone()));
         path.dedup();
         self.causes += usize::from(certainty == Certainty::Certain);
@@ -262,7 +262,7 @@ impl<'a> Investigation<'a> {
     }
 
     /// Adds a line of evidence to the findings from index `first` on.
-    pub fn add_fact_from(&mut self, first: usize, line: &str) {
+    pub fn add_evidence_from(&mut self, first: usize, line: &str) {
         for problem in &mut self.findings[first..] {
             problem.fact(line.to_owned());
         }
@@ -282,7 +282,7 @@ impl<'a> Investigation<'a> {
     }
 
     fn push_note(&mut self, predicate: &str) {
-        let object = self.current();
+        let object = self.current_object();
         let object = if self.is_scan() { object.with_namespace() } else { object.to_string() };
         let mut note = format!("{object} {}.", predicate.trim_end().trim_end_matches('.'));
         text::shorten(&mut note);
@@ -295,7 +295,7 @@ impl<'a> Investigation<'a> {
     pub fn unchecked(&mut self, what: &str, reason: &str) {
         let list = if self.is_optional { &mut self.remarks.not_examined } else { &mut self.remarks.unchecked };
         if list.len() < MAX_REMARKS && !list.iter().any(|known| known.what == what) {
-            list.push(Unchecked { what: what.to_owned(), reason: reason.to_owned() });
+            list.push(SkippedCheck { what: what.to_owned(), reason: reason.to_owned() });
         }
     }
 
@@ -335,13 +335,13 @@ impl<'a> Investigation<'a> {
 
     /// Visits a list. Returns `None` if it could not be read completely.
     pub fn list(&mut self, query: Query<'_>, visit: &mut dyn FnMut(Value)) -> Option<()> {
-        self.list_by(query, &[], visit)
+        self.list_by_index(query, &[], visit)
     }
 
     /// Like [`Self::list`]. A scan may skip objects that lack one of `keys`, but `visit` must still filter.
-    pub fn list_by(&mut self, query: Query<'_>, keys: &[Key<'_>], visit: &mut dyn FnMut(Value)) -> Option<()> {
+    pub fn list_by_index(&mut self, query: Query<'_>, keys: &[Key<'_>], visit: &mut dyn FnMut(Value)) -> Option<()> {
         let result = match self.inventory {
-            Some(inventory) => inventory.list_by(query, keys, visit),
+            Some(inventory) => inventory.list_by_index(query, keys, visit),
             None => self.source.list(query, visit),
         };
         let scope = if query.namespace.is_empty() { "" } else { " in namespace " };
@@ -360,7 +360,7 @@ impl<'a> Investigation<'a> {
         keep: &dyn Fn(&Value) -> bool,
     ) -> Option<Vec<Value>> {
         let mut kept = Vec::new();
-        self.list_by(query, keys, &mut |object| {
+        self.list_by_index(query, keys, &mut |object| {
             if kept.len() <= MAX_SELECTED && keep(&object) {
                 kept.push(object);
             }

@@ -75,7 +75,7 @@ impl Manager {
     }
 
     /// Says where to change a managed object.
-    pub fn place(&self) -> &'static str {
+    pub fn where_to_edit(&self) -> &'static str {
         match self {
             Self::Helm { .. } => "in the release's values or chart, and run helm upgrade",
             Self::Flux { kind: "HelmRelease", .. } => "in the HelmRelease's values or chart, in Flux's source",
@@ -87,7 +87,7 @@ impl Manager {
 
     /// Like [`Self::where_to_edit`], for the setting that `texts` quote. A Kustomization can override its source.
     pub fn place_of(&self, cx: &mut Investigation<'_>, texts: &[&str]) -> &'static str {
-        let Self::Flux { kind: "Kustomization", name, namespace } = self else { return self.place() };
+        let Self::Flux { kind: "Kustomization", name, namespace } = self else { return self.where_to_edit() };
         let (group, kind) = (Some(KUSTOMIZE.to_owned()), "Kustomization".to_owned());
         let link = Link { group, kind, namespace: namespace.clone(), name: name.clone(), ..Link::default() };
         let object = related::find(cx, &link, KUSTOMIZE).unwrap_or_default();
@@ -105,12 +105,12 @@ impl Manager {
         } else if object.pairs("/spec/postBuild/substitute").iter().any(|(_, value)| is_quoted(value)) {
             "in spec.postBuild.substitute of the Kustomization, or in its source"
         } else {
-            self.place()
+            self.where_to_edit()
         }
     }
 
     /// Says how to restore an object that was edited or deleted directly.
-    pub fn reapply(&self) -> &'static str {
+    pub fn restore_advice(&self) -> &'static str {
         match self {
             Self::Helm { .. } => "run helm upgrade with the same chart and values (in Helm 4, with --force-conflicts)",
             Self::Flux { kind: "HelmRelease", .. } => "run flux reconcile helmrelease --force",

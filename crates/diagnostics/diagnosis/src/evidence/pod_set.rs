@@ -5,8 +5,8 @@ use std::collections::BTreeMap;
 use jiff::Timestamp;
 use serde_json::Value;
 
-use crate::cluster::health::{is_healthy, is_overdue};
-use crate::cluster::object::{COPIES, Object as _, statuses};
+use crate::cluster::health::{is_deletion_stuck, is_healthy};
+use crate::cluster::object::{Object as _, POD_COPIES_FIELD, statuses};
 use crate::cluster::source::POD;
 use crate::evidence::investigation::Investigation;
 use crate::findings::report::Reference;
@@ -42,11 +42,11 @@ impl PodSet {
 
     pub fn add(&mut self, pod: Value, now: Timestamp) {
         if pod.is_active() {
-            let count = 1 + pod[COPIES].as_i64().unwrap_or(0);
+            let count = 1 + pod[POD_COPIES_FIELD].as_i64().unwrap_or(0);
             self.active += count;
             self.ready += count * i64::from(pod.is_ready());
         }
-        let is_suspect = if pod.is_deleted() { is_overdue(&pod, now) } else { !is_healthy(&pod, now) };
+        let is_suspect = if pod.is_deleted() { is_deletion_stuck(&pod, now) } else { !is_healthy(&pod, now) };
         if !is_suspect {
             if pod.is_active() {
                 self.add_healthy(pod);
@@ -76,7 +76,7 @@ impl PodSet {
     }
 
     /// Examines some of the healthy pods. Returns whether any led to a cause.
-    pub fn follow_healthy(&self, cx: &mut Investigation<'_>) -> bool {
+    pub fn diagnose_healthy_pods(&self, cx: &mut Investigation<'_>) -> bool {
         if cx.is_scan() {
             return self.healthy.first().is_some_and(|pod| cx.follow(pod));
         }
@@ -90,7 +90,7 @@ impl PodSet {
     }
 
     /// Diagnoses the examples. Returns whether any led to a cause.
-    pub fn follow(&self, cx: &mut Investigation<'_>) -> bool {
+    pub fn diagnose_examples(&self, cx: &mut Investigation<'_>) -> bool {
         if self.is_truncated {
             cx.unchecked("all unhealthy pods", &format!("the limit is {MAX_EXAMPLES} different sets of symptoms"));
         }

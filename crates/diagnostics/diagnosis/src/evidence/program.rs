@@ -41,8 +41,8 @@ pub(crate) struct Program<'a> {
 
 impl Program<'_> {
     /// The first logged error of one of these kinds.
-    pub fn error(&self, kinds: &[Failure]) -> Option<&String> {
-        self.errors.iter().find(|line| log::failure(line).is_some_and(|kind| kinds.contains(&kind)))
+    pub fn first_error(&self, kinds: &[Failure]) -> Option<&String> {
+        self.errors.iter().find(|line| log::classify_failure(line).is_some_and(|kind| kinds.contains(&kind)))
     }
 
     /// The certainty of a suspicious setting: at least `Latent` if the program is failing.

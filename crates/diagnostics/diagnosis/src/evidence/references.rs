@@ -21,9 +21,9 @@ const MIN_MASKED_BYTES: usize = 4;
 /// Nearly every pod mounts this ConfigMap, and a controller recreates it.
 const ROOT_CA: &str = "kube-root-ca.crt";
 
-pub const WITHHELD: &str = "(withheld, because it may show an earlier value of a Secret)";
+pub const WITHHELD_NOTICE: &str = "(withheld, because it may show an earlier value of a Secret)";
 
-struct Use<'a> {
+struct ConfigUse<'a> {
     used_by: String,
     keys: Vec<&'a str>,
     is_optional: bool,
@@ -31,7 +31,7 @@ struct Use<'a> {
 }
 
 /// The uses of each object, by whether it is a Secret and by name.
-fn uses<'a>(pod: &'a Value) -> BTreeMap<(bool, &'a str), Vec<Use<'a>>> {
+fn config_uses<'a>(pod: &'a Value) -> BTreeMap<(bool, &'a str), Vec<ConfigUse<'a>>> {
     let mut all: BTreeMap<_, Vec<_>> = BTreeMap::new();
     // The fields are named `configMap{suffix}` and `secret{suffix}`. The suffix is empty in volumes.
     let mut add = |parent: &'a Value, suffix: &str, used_by: String| {
@@ -40,7 +40,7 @@ fn uses<'a>(pod: &'a Value) -> BTreeMap<(bool, &'a str), Vec<Use<'a>>> {
             let Some(name) = source["name"].as_str().or(source["secretName"].as_str()) else { continue };
             let keys = source.items("/items").chain([source]).filter_map(|item| item["key"].as_str()).collect();
             let (is_optional, is_volume) = (source.flag("/optional"), suffix.is_empty());
-            all.entry((is_secret, name)).or_default().push(Use {
+            all.entry((is_secret, name)).or_default().push(ConfigUse {
                 used_by: used_by.clone(),
                 keys,
                 is_optional,
@@ -68,14 +68,14 @@ fn uses<'a>(pod: &'a Value) -> BTreeMap<(bool, &'a str), Vec<Use<'a>>> {
 
 /// Returns the ConfigMaps and Secrets that a pod uses.
 pub fn objects(pod: &Value) -> impl Iterator<Item = Reference> {
-    uses(pod)
+    config_uses(pod)
         .into_keys()
         .map(|(is_secret, name)| Reference::named(if is_secret { SECRET } else { CONFIG_MAP }, pod.namespace(), name))
 }
 
 /// Whether a key of a ConfigMap or Secret can reach the pod.
 pub(crate) fn may_read(pod: &Value, object: &Reference, key: &str) -> bool {
-    let uses = uses(pod).remove(&(object.kind == "Secret", object.name.as_str())).unwrap_or_default();
+    let uses = config_uses(pod).remove(&(object.kind == "Secret", object.name.as_str())).unwrap_or_default();
     uses.iter().any(|usage| usage.keys.is_empty() || usage.keys.contains(&key))
 }
 
@@ -86,7 +86,7 @@ pub fn check(cx: &mut Investigation<'_>, pod: &Value) {
 
 fn check_objects(cx: &mut Investigation<'_>, pod: &Value, with_keys: bool) {
     let namespace = pod.namespace();
-    for ((is_secret, name), mut uses) in uses(pod) {
+    for ((is_secret, name), mut uses) in config_uses(pod) {
         uses.retain(|usage| !usage.is_optional);
         if uses.is_empty() || (name == ROOT_CA && pod.is_ready()) {
             continue;
@@ -117,10 +117,10 @@ pub fn check_running(cx: &mut Investigation<'_>, pod: &Value, with_keys: bool) {
     }
     let first = cx.findings.len();
     check_objects(cx, pod, with_keys);
-    cx.add_fact_from(first, "The pod is ready now, but it cannot start again without this");
+    cx.add_evidence_from(first, "The pod is ready now, but it cannot start again without this");
 }
 
-fn check_keys(cx: &mut Investigation<'_>, object: &Value, usage: &Use<'_>) {
+fn check_keys(cx: &mut Investigation<'_>, object: &Value, usage: &ConfigUse<'_>) {
     let binary = object.pairs("/binaryData").into_iter().filter(|_| usage.is_volume);
     let present = Vec::from_iter(object.pairs("/data").into_iter().chain(binary).map(|(key, _)| key));
     for key in usage.keys.iter().filter(|key| !present.contains(key)) {
@@ -152,7 +152,7 @@ pub(crate) fn mask_secrets(cx: &mut Investigation<'_>, pod: &Value, first: usize
 /// Masks the values of the pod's Secrets in `lines`.
 pub fn mask(cx: &mut Investigation<'_>, pod: &Value, lines: Vec<&mut String>) {
     let mut values = Vec::new();
-    for (_, name) in uses(pod).into_keys().filter(|(is_secret, _)| *is_secret && !lines.is_empty()) {
+    for (_, name) in config_uses(pod).into_keys().filter(|(is_secret, _)| *is_secret && !lines.is_empty()) {
         let secret = cx.read(SECRET, pod.namespace(), name);
         // A limit of the scan must not reveal what a diagnosis of the pod would mask.
         if secret.as_ref().is_err_and(|reason| reason == LIMIT_REACHED) {
@@ -193,12 +193,12 @@ pub fn started(status: &Value, previous: bool) -> Option<Timestamp> {
 pub(crate) fn may_hold_old_secret(cx: &mut Investigation<'_>, pod: &Value, started: Option<Timestamp>) -> bool {
     // A container that failed to start has the time zero.
     let Some(started) = started.filter(|time| time.as_second() > 0) else { return false };
-    uses(pod).into_iter().filter(|((is_secret, _), _)| *is_secret).any(|((_, name), uses)| {
+    config_uses(pod).into_iter().filter(|((is_secret, _), _)| *is_secret).any(|((_, name), uses)| {
         let is_old = match cx.read(SECRET, pod.namespace(), name) {
             Ok(Some(secret)) => {
                 let lost_key = |old: Value| old.pairs("/data").iter().any(|(key, _)| secret["data"][key].is_null());
                 config_drift::last_write(&secret) > Some(started)
-                    || config_drift::at(cx.source, SECRET, &secret, started).is_some_and(lost_key)
+                    || config_drift::object_at_time(cx.source, SECRET, &secret, started).is_some_and(lost_key)
             }
             // If an optional Secret is deleted, only a container that has not restarted since still has its values.
             Ok(None) => uses.iter().any(|it| !it.is_optional) || statuses(pod).any(|it| it.has("/state/running")),
@@ -224,7 +224,7 @@ fn withhold_messages(cx: &mut Investigation<'_>, pod: &Value, lines: &mut [&mut 
             if let Some(start) = message.or(line.find(PROBE).filter(|_| has_exec).map(|start| start + PROBE.len()))
                 && may_hold_old_secret(cx, pod, started(status, true))
             {
-                line.replace_range(start.., WITHHELD);
+                line.replace_range(start.., WITHHELD_NOTICE);
             }
         }
     }

@@ -13,13 +13,13 @@ use crate::evidence::investigation::{Investigation, Lookup};
 use crate::syntax::text;
 
 /// The custom kinds that pass `keep`.
-pub fn kinds(cx: &mut Investigation<'_>, keep: &dyn Fn(&Resource) -> bool) -> Vec<Rc<Resource>> {
+pub fn custom_kinds(cx: &mut Investigation<'_>, keep: &dyn Fn(&Resource) -> bool) -> Vec<Rc<Resource>> {
     let kinds = cx.catalog.kinds().map(|all| all.iter().filter(|kind| keep(kind)).cloned().collect());
     cx.or_not_examined("custom resources", kinds).unwrap_or_default()
 }
 
 /// Visits the catalog's entries in a namespace, or in all if it is empty. Returns whether every list was read.
-pub fn entries(
+pub fn visit_catalog_entries(
     cx: &mut Investigation<'_>,
     kinds: &[Rc<Resource>],
     namespace: &str,
@@ -54,7 +54,7 @@ pub fn resolve(cx: &mut Investigation<'_>, link: &Link, from: &str) -> Option<Re
     if built_in.is_some() {
         return built_in;
     }
-    let found = kinds(cx, &|it| is_match(&it.group, &it.kind));
+    let found = custom_kinds(cx, &|it| is_match(&it.group, &it.kind));
     let nearest = found.iter().min_by_key(|it| (it.group != from, !is_same_project(&it.group, from)))?;
     (is_same_project(&nearest.group, from) || (found.len() == 1 && !link.is_guessed)).then(|| (**nearest).clone())
 }

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use crate::cluster::object::{SILENCE, silenced_causes};
+use crate::cluster::object::{SILENCE_ANNOTATION, silenced_causes};
 use crate::custom_resources::links::Link;
 use crate::evidence::investigation::Investigation;
 use crate::evidence::related;
@@ -11,7 +11,7 @@ use crate::evidence::related;
 const MAX_OWNERS: usize = 4;
 
 /// Marks the problems whose cause is named by the annotation of their object or of one of its owners.
-pub fn mark(cx: &mut Investigation<'_>) {
+pub fn mark_silenced(cx: &mut Investigation<'_>) {
     let mut inherited = BTreeMap::new();
     for index in 0..cx.findings.len() {
         let owner = cx.findings[index].meta.owner.clone();
@@ -20,7 +20,7 @@ pub fn mark(cx: &mut Investigation<'_>) {
         let (cause, all) = (format!("{:?}", problem.cause), format!("{} {inherited}", problem.meta.silenced_causes));
         problem.meta.is_silenced = all.split([',', ' ', '\n']).any(|name| name.eq_ignore_ascii_case(&cause));
         if !problem.meta.is_silenced && !all.trim().is_empty() {
-            problem.fact(format!("The annotation {SILENCE} has {:?}, but not {cause}", all.trim()));
+            problem.fact(format!("The annotation {SILENCE_ANNOTATION} has {:?}, but not {cause}", all.trim()));
         }
     }
 }

@@ -7,7 +7,7 @@ use std::fmt;
 use serde::Serialize;
 
 use crate::findings::problem::{Certainty, Problem};
-use crate::findings::report::{Cause, Reference, Unchecked, Verdict};
+use crate::findings::report::{Cause, Reference, SkippedCheck, Verdict};
 use crate::findings::{command_flags, overview, risk};
 use crate::syntax::address::mentions;
 use crate::syntax::text::{self, escape};
@@ -31,7 +31,7 @@ pub struct Diagnosis {
     pub suspicions: Vec<Problem>,
     pub notes: Vec<String>,
     /// Failed reads that prevent the verdict `Healthy`.
-    pub unchecked: Vec<Unchecked>,
+    pub unchecked: Vec<SkippedCheck>,
     /// Optional evidence that was not available, with the reason.
     pub not_examined: Vec<String>,
     /// Findings and suspicions that an annotation silences. They do not affect the verdict.
@@ -47,8 +47,8 @@ pub struct Diagnosis {
 #[derive(Default)]
 pub(crate) struct Remarks {
     pub notes: Vec<String>,
-    pub unchecked: Vec<Unchecked>,
-    pub not_examined: Vec<Unchecked>,
+    pub unchecked: Vec<SkippedCheck>,
+    pub not_examined: Vec<SkippedCheck>,
     pub has_unexplained: bool,
 }
 
@@ -87,7 +87,7 @@ impl Diagnosis {
             (Verdict::Healthy, format!("Found nothing wrong {about} {subject}."))
         };
         let Remarks { notes, unchecked, not_examined, .. } = remarks;
-        let not_examined = Vec::from_iter(not_examined.iter().map(|Unchecked { what, reason }| {
+        let not_examined = Vec::from_iter(not_examined.iter().map(|SkippedCheck { what, reason }| {
             // A user with few permissions gets many Forbidden errors, so each is cut to the missing permission.
             match reason.split_once(" is forbidden: User ").and_then(|(_, rest)| rest.split_once(" cannot ")) {
                 Some((_, request)) => {

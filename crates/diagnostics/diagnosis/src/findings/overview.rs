@@ -4,7 +4,7 @@ use std::cmp::Reverse;
 use std::fmt;
 
 use crate::findings::problem::{Certainty, Problem};
-use crate::findings::report::{Cause, Unchecked};
+use crate::findings::report::{Cause, SkippedCheck};
 use crate::syntax::text::{self, escape};
 
 const SUMMARY_CHARS: usize = 80;
@@ -12,7 +12,7 @@ const SUMMARY_CHARS: usize = 80;
 const OBJECT_CHARS: usize = 36;
 
 /// The sort key of a finding. Cluster-wide causes come first, and those that affect no running program last.
-pub fn rank(problem: &Problem) -> impl Ord + use<> {
+pub fn sort_key(problem: &Problem) -> impl Ord + use<> {
     let tier = match problem.cause {
         Cause::NodeNotReady | Cause::NodePressure | Cause::NoController | Cause::NoScheduler | Cause::Webhook => 0,
         Cause::PodNetwork | Cause::DuplicatePodIP => 0,
@@ -67,7 +67,7 @@ pub fn error_field(line: &str) -> &str {
 pub fn write<'p>(
     f: &mut fmt::Formatter<'_>,
     problems: impl Iterator<Item = &'p Problem>,
-    unchecked: &[Unchecked],
+    unchecked: &[SkippedCheck],
 ) -> fmt::Result {
     let heading = ["CAUSE", "NAMESPACE", "OBJECT", "SUMMARY"].map(str::to_owned);
     let rows = Vec::from_iter([heading].into_iter().chain(problems.map(cells)));

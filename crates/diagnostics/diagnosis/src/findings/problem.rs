@@ -146,27 +146,27 @@ impl fmt::Display for Problem {
         let suffix = if self.meta.is_effect { " (an effect)" } else { "" };
         writeln!(f, "{prefix}{:?}: {}{suffix}", self.cause, escape(&self.summary))?;
         if self.path.len() > 1 {
-            section(f, "Where:", [Vec::from_iter(self.path.iter().map(Reference::to_string)).join(" > ")])?;
+            write_section(f, "Where:", [Vec::from_iter(self.path.iter().map(Reference::to_string)).join(" > ")])?;
         }
         if !self.also_affects.is_empty() {
-            section(f, "Also:", [text::list(&self.also_affects)])?;
+            write_section(f, "Also:", [text::list(&self.also_affects)])?;
         }
-        section(f, "Evidence:", &self.evidence)?;
-        section(f, "Log:", logs.iter().map(|line| format!("| {}", line.replace('\t', "    "))))?;
-        section(f, "Fix:", [&self.fix])?;
-        section(f, "Next:", [&self.command])?;
+        write_section(f, "Evidence:", &self.evidence)?;
+        write_section(f, "Log:", logs.iter().map(|line| format!("| {}", line.replace('\t', "    "))))?;
+        write_section(f, "Fix:", [&self.fix])?;
+        write_section(f, "Next:", [&self.command])?;
         if !self.affects.is_empty() {
-            section(f, "Affects:", [text::list(self.affects.iter().map(Reference::with_namespace))])?;
+            write_section(f, "Affects:", [text::list(self.affects.iter().map(Reference::with_namespace))])?;
         }
         if let Some(change) = &self.change {
-            section(f, "Change:", [&change.summary].into_iter().chain(&change.fields))?;
+            write_section(f, "Change:", [&change.summary].into_iter().chain(&change.fields))?;
         }
-        section(f, "Undo:", [&self.undo])
+        write_section(f, "Undo:", [&self.undo])
     }
 }
 
 /// Writes the lines that are not empty, with `label` before the first.
-fn section(
+fn write_section(
     f: &mut fmt::Formatter<'_>,
     mut label: &str,
     lines: impl IntoIterator<Item = impl AsRef<str>>,

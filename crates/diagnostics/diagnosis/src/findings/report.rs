@@ -22,7 +22,7 @@ pub enum Verdict {
 
 /// A check that could not run.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
-pub struct Unchecked {
+pub struct SkippedCheck {
     pub what: String,
     pub reason: String,
 }

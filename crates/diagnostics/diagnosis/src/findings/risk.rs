@@ -10,10 +10,10 @@ use serde_json::Value;
 
 use crate::cluster::object::Object as _;
 use crate::findings::report::Cause;
-use Loss::{Capacity, Data, Security};
+use LossKind::{Capacity, Data, Security};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Loss {
+pub(crate) enum LossKind {
     Capacity,
     Data,
     Security,
@@ -21,7 +21,7 @@ pub(crate) enum Loss {
 
 /// A loss and its consequence. `Display` prints it as "removes LOSS: CONSEQUENCE".
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Harm(pub Loss, pub &'static str);
+pub(crate) struct Harm(pub LossKind, pub &'static str);
 
 impl fmt::Display for Harm {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -73,7 +73,7 @@ pub(crate) const RISKY_STEPS: &[RiskyStep] = &[
 ];
 
 /// The position of the first of `phrases` in `text`, ignoring ASCII case.
-pub fn find(text: &str, phrases: &[&str]) -> Option<usize> {
+pub fn find_first_phrase(text: &str, phrases: &[&str]) -> Option<usize> {
     let text = text.to_ascii_lowercase();
     phrases.iter().filter_map(|phrase| text.find(&phrase.to_ascii_lowercase())).min()
 }
@@ -82,8 +82,8 @@ pub fn find(text: &str, phrases: &[&str]) -> Option<usize> {
 pub(crate) fn add_cautions(advice: &mut String) {
     // Steps that are joined by "; and" are all required, so they all count as the first step.
     let separators: &[&str] = if advice.contains("; and ") { &[". "] } else { &[". ", " or "] };
-    let end_of_first = find(advice, separators).unwrap_or(advice.len());
-    let found = Vec::from_iter(RISKY_STEPS.iter().filter_map(|step| Some((find(advice, step.0)?, step))));
+    let end_of_first = find_first_phrase(advice, separators).unwrap_or(advice.len());
+    let found = Vec::from_iter(RISKY_STEPS.iter().filter_map(|step| Some((find_first_phrase(advice, step.0)?, step))));
     if let Some((_, (.., first))) = found.iter().find(|(position, _)| *position < end_of_first) {
         advice.insert_str(0, &format!("{first} "));
     }
@@ -156,13 +156,13 @@ fn field_undo_harm(kind: &str, field: &Value, cause: Option<Cause>) -> Option<Ha
             Harm(Security, "more clients can reach the Service"),
         ),
         (
-            was_off && path.split(|c: char| !c.is_ascii_alphanumeric()).any(is_protection),
+            was_off && path.split(|c: char| !c.is_ascii_alphanumeric()).any(is_security_keyword),
             Harm(Security, "it can turn off encryption or authentication"),
         ),
     ];
     rules.into_iter().find_map(|(applies, harm)| applies.then_some(harm))
 }
 
-fn is_protection(word: &str) -> bool {
+fn is_security_keyword(word: &str) -> bool {
     ["tls", "mtls", "ssl", "auth", "encrypt"].iter().any(|start| word.starts_with(start))
 }

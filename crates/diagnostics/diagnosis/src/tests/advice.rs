@@ -58,7 +58,9 @@ fn all_advice_that_may_do_harm_is_classified() {
         texts.into_iter().filter(|text| text.ends_with('.')).chain(change)
     }));
     let known = Vec::from_iter(risk::RISKY_STEPS.iter().flat_map(|step| step.0).chain(HARMLESS).copied());
-    let unused = Vec::from_iter(known.iter().filter(|it| advice.iter().all(|text| risk::find(text, &[it]).is_none())));
+    let unused = Vec::from_iter(
+        known.iter().filter(|it| advice.iter().all(|text| risk::find_first_phrase(text, &[it]).is_none())),
+    );
     assert!(unused.is_empty(), "no advice has these phrases: {unused:?}");
     let unclassified = Vec::from_iter(advice.iter().filter(|text| {
         let rest = known.iter().fold(text.to_lowercase(), |rest, it| rest.replace(&it.to_lowercase(), ""));
@@ -70,7 +72,7 @@ fn all_advice_that_may_do_harm_is_classified() {
 #[test]
 fn a_harmful_step_never_leads_and_says_what_it_removes() {
     for (phrases, _, harm, first) in risk::RISKY_STEPS {
-        assert!(risk::RISKY_STEPS.iter().all(|step| risk::find(first, step.0).is_none()), "{first}");
+        assert!(risk::RISKY_STEPS.iter().all(|step| risk::find_first_phrase(first, step.0).is_none()), "{first}");
         for (start, leads) in [("", true), ("Change a or b; and ", true), ("Wait, or ", false), ("Wait. ", false)] {
             let mut advice = format!("{start}{}.", phrases[0]);
             risk::add_cautions(&mut advice);
@@ -82,7 +84,7 @@ fn a_harmful_step_never_leads_and_says_what_it_removes() {
 #[test]
 fn silenced_advice_is_guarded_and_gets_flags() {
     let templates = super::yaml(include_str!("templates.yaml"));
-    let pod = json!({"metadata": {"annotations": {crate::cluster::object::SILENCE: "Unschedulable"}}});
+    let pod = json!({"metadata": {"annotations": {crate::cluster::object::SILENCE_ANNOTATION: "Unschedulable"}}});
     let node = json!({"spec": {"taints": [{"key": "quarantine", "effect": "NoSchedule"}]}});
     let objects = vec![super::object(&templates, "Pending/p", &pod), super::object(&templates, "Node/n1", &node)];
     let mut diagnosis = super::Cluster { objects, ..Default::default() }.diagnose();
@@ -94,7 +96,7 @@ fn silenced_advice_is_guarded_and_gets_flags() {
 
 #[test]
 fn an_undo_is_classified_by_its_direction() {
-    use risk::Loss::{Capacity, Data, Security};
+    use risk::LossKind::{Capacity, Data, Security};
     for (kind, path, before, after, expected) in [
         ("Cluster", "spec.instances", "1", "3", Some(Capacity)),
         ("Deployment", "spec.replicas", "3", "0", None),

@@ -25,7 +25,7 @@ use jiff::{SignedDuration, Timestamp};
 use serde_json::{Value, json};
 
 use crate::cluster::object::Object as _;
-use crate::cluster::source::{Connection, Kind, Query, Resource, Source};
+use crate::cluster::source::{ConnectResult, Kind, Query, Resource, Source};
 use crate::diagnose::explain;
 use crate::findings::outcome::Diagnosis;
 use crate::findings::report::Verdict;
@@ -94,25 +94,25 @@ impl Source for Cluster {
         self.authorize("pods/log").map(|()| self.case.scalar("/log"))
     }
 
-    fn connect(&self, _: &str, pod: &str, port: u16, _: bool) -> Result<Connection, String> {
+    fn connect(&self, _: &str, pod: &str, port: u16, _: bool) -> Result<ConnectResult, String> {
         self.case.get("closed").ok_or("no route")?;
         self.authorize("pods/proxy")?;
         Ok(if self.case.items("/closed").any(|closed| closed == port || closed == pod) {
-            Connection::Refused
+            ConnectResult::Refused
         } else if self.case["silent"] == port {
-            Connection::Silent
+            ConnectResult::Silent
         } else if self.case["slow"] == port {
-            Connection::TimedOut
+            ConnectResult::TimedOut
         } else {
-            Connection::Accepted
+            ConnectResult::Accepted
         })
     }
 
-    fn kubelet(&self, _: &str, _: &str) -> Result<String, String> {
+    fn read_kubelet_path(&self, _: &str, _: &str) -> Result<String, String> {
         self.authorize("nodes/proxy").map(|()| self.case.scalar("/kubelet"))
     }
 
-    fn versions(&self, _: Kind<'_>, _: &str, _: &str) -> Result<Vec<Value>, String> {
+    fn object_history(&self, _: Kind<'_>, _: &str, _: &str) -> Result<Vec<Value>, String> {
         Ok(self.case.items("/versions").cloned().collect())
     }
 
@@ -130,7 +130,7 @@ impl Source for Cluster {
         Ok(resources.collect())
     }
 
-    fn resolve(&self, name: &str) -> Result<Resource, String> {
+    fn resolve_resource(&self, name: &str) -> Result<Resource, String> {
         assert_eq!(name, "configmaps.");
         let [group, version, kind, plural] = ["", "v1", "ConfigMap", "configmaps"].map(str::to_owned);
         Ok(Resource { group, version, kind, plural, namespaced: true })
@@ -304,7 +304,7 @@ fn random_messages_name_only_their_own_words() {
     let (mut rng, mut count) = (rand::rngs::StdRng::seed_from_u64(1), 0);
     for _ in 0..2000 {
         let text = String::from_iter((0..rng.random_range(0..8)).map(|_| parts[rng.random_range(0..parts.len())]));
-        for link in crate::custom_resources::links::mentioned(&text) {
+        for link in crate::custom_resources::links::objects_in_message(&text) {
             assert!(
                 text.contains(&link.kind) && text.contains(&format!("{}/{}", link.namespace, link.name)),
                 "{text:?}"
@@ -359,7 +359,7 @@ fn random_logs_yield_only_their_own_text() {
     for _ in 0..1000 {
         let text = String::from_iter((0..rng.random_range(0..10)).map(|_| parts[rng.random_range(0..parts.len())]));
         assert!(
-            crate::cluster::log::messages(&text).iter().all(|it| text.contains(&it.text) && it.count > 0),
+            crate::cluster::log::ranked_error_messages(&text).iter().all(|it| text.contains(&it.text) && it.count > 0),
             "{text:?}"
         );
         assert!(
@@ -384,6 +384,6 @@ fn common_log_formats_have_a_severity() {
         ("[10:00:01 FTL] a", Some(Fatal)),
         ("battery level 50", None),
     ] {
-        assert_eq!(crate::cluster::log::messages(line).first().map(|it| it.severity), expected, "{line}");
+        assert_eq!(crate::cluster::log::ranked_error_messages(line).first().map(|it| it.severity), expected, "{line}");
     }
 }

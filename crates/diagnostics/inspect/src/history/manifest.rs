@@ -12,7 +12,7 @@ pub fn prepare(mut object: Value, current: Option<&Value>, is_same_uid: bool) ->
     let counters = ["deployment.kubernetes.io/revision", "deprecated.daemonset.template.generation"];
     remove(&mut object, "/metadata/annotations", &counters);
     if !is_same_uid {
-        remove_bindings(&mut object);
+        remove_uid_node_fields(&mut object);
     }
     if let Some(metadata) = object.get_mut("metadata").and_then(Value::as_object_mut) {
         // An earlier owner may be gone, which would make the garbage collector delete the object.
@@ -41,7 +41,7 @@ pub fn warning(manifest: &Value) -> Option<String> {
 }
 
 /// Removes the fields that tie a deleted object to its UID or its node.
-fn remove_bindings(object: &mut Value) {
+fn remove_uid_node_fields(object: &mut Value) {
     match (object["apiVersion"].as_str().unwrap_or_default(), object["kind"].as_str().unwrap_or_default()) {
         ("v1", "Pod") => remove(object, "/spec", &["ephemeralContainers", "nodeName"]),
         ("v1", "PersistentVolume") => remove(object, "/spec/claimRef", &["resourceVersion", "uid"]),

@@ -145,9 +145,9 @@ impl Settings {
             }
             "MutatingAdmissionPolicy" => self.add_policies(PluginName::MutatingAdmissionPolicy, entry, from)?,
             "ValidatingAdmissionPolicy" => self.add_policies(PluginName::ValidatingAdmissionPolicy, entry, from)?,
-            "ImagePolicyWebhook" => self.image_policy = Some(ImagePolicy::new(entry.section(from)?)?),
+            "ImagePolicyWebhook" => self.image_policy = Some(ImagePolicy::new(entry.read_unversioned(from)?)?),
             "ResourceQuota" => self.limited_resources = entry.limited_resources(from)?,
-            "PodNodeSelector" => self.node_selectors = NodeSelectors::new(entry.section(from)?)?,
+            "PodNodeSelector" => self.node_selectors = NodeSelectors::new(entry.read_unversioned(from)?)?,
             "PodTolerationRestriction" => {
                 self.tolerations = entry.read::<Tolerations>(from, "Configuration")?.validated()?
             }
@@ -190,7 +190,7 @@ fn read_yaml(path: &Path) -> anyhow::Result<Value> {
     Ok(daemon::config::yaml(&daemon::text::read(path).with_context(|| path.display().to_string())?)?)
 }
 
-/// Reads the older format, in which the file has the settings of [`UNVERSIONED_PLUGINS`] instead of a plugin list.
+/// Reads the older format, in which the file has the settings of [`UNVERSIONED`] instead of a plugin list.
 fn unversioned_entries(path: &Path) -> Option<Vec<Entry>> {
     let file = read_yaml(path).ok().filter(|file| file.get("plugins").is_none())?;
     let present = UNVERSIONED.into_iter().filter(|(_, key)| file.get(key).is_some());
@@ -209,8 +209,8 @@ impl Entry {
         }
     }
 
-    /// Reads the settings of one of the [`UNVERSIONED_PLUGINS`]. An empty document has the defaults.
-    fn section<T: DeserializeOwned + Default>(self, from: &Path) -> anyhow::Result<T> {
+    /// Reads the settings of one of the [`UNVERSIONED`]. An empty document has the defaults.
+    fn read_unversioned<T: DeserializeOwned + Default>(self, from: &Path) -> anyhow::Result<T> {
         let (_, key) = UNVERSIONED.into_iter().find(|(name, _)| *name == self.name).context("a kind is required")?;
         let given = self.document(from)?;
         let is_empty = given.is_null() || given.as_object().is_some_and(serde_json::Map::is_empty);
@@ -254,7 +254,7 @@ impl PodSecurity {
     }
 
     /// Returns the reason for an exemption, as the audit annotation has it.
-    pub fn exempts(&self, namespace: &str, user: &str, runtime_class: Option<&str>) -> Option<&'static str> {
+    pub fn exemption_reason(&self, namespace: &str, user: &str, runtime_class: Option<&str>) -> Option<&'static str> {
         let Exemptions { usernames, runtime_classes, namespaces } = &self.exemptions;
         let all = [
             ("namespace", namespaces, Some(namespace)),

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use anyhow::{Context as _, ensure};
 use apiserver_model::egress::Dialer;
-use apiserver_model::webhook::{Remote, ResponseCache};
+use apiserver_model::webhook::{RemoteClient, ResponseCache};
 use serde::Deserialize;
 use serde_json::Value;
 
@@ -26,7 +26,7 @@ pub struct ImagePolicyFile {
 }
 
 pub struct ImagePolicy {
-    backend: Remote,
+    backend: RemoteClient,
     responses: ResponseCache,
     allow_ttl: Duration,
     deny_ttl: Duration,
@@ -48,7 +48,7 @@ impl ImagePolicy {
         Ok(Self {
             allow_ttl: Duration::from_secs(bounded("allowTTL", file.allow_ttl, 300, MAX_TTL_SECONDS)?),
             deny_ttl: Duration::from_secs(bounded("denyTTL", file.deny_ttl, 30, MAX_TTL_SECONDS)?),
-            backend: Remote::webhook(&kubeconfig, TIMEOUT, &Dialer::default())?.with_backoff(backoff),
+            backend: RemoteClient::webhook(&kubeconfig, TIMEOUT, &Dialer::default())?.with_backoff(backoff),
             responses: ResponseCache::default(),
             default_allow: file.default_allow,
         })

@@ -136,7 +136,7 @@ fn disabled_plugin(name: &str) -> Result<NamedPlugin, &'static str> {
 }
 
 impl AdmissionFlags {
-    pub fn checked(&self) -> anyhow::Result<Self> {
+    pub fn validated(&self) -> anyhow::Result<Self> {
         let both = self.enable_admission_plugins.iter().find(|plugin| self.disable_admission_plugins.contains(plugin));
         if let Some(NamedPlugin { name, .. }) = both {
             anyhow::bail!(

@@ -13,15 +13,15 @@ use registry::validation::admission::webhook::as_mutating;
 use tokio::sync::Mutex;
 
 use super::manifests::Manifests;
-use super::matching::{Criteria, RuleAttributes};
-use super::policy::{self, Bound, CompiledPolicies, Mutation, Validation};
+use super::matching::{MatchCriteria, RuleAttributes};
+use super::policy::{self, BoundPolicy, CompiledPolicies, Mutation, Validation};
 use super::registration::log_ineffective_rules;
 use super::webhook::Webhook;
 use crate::config::PluginName;
 use crate::metrics::Step;
 
 /// The storage paths of the configuration objects.
-const SOURCES: [&str; 6] = [
+const CONFIG_STORAGE_PATHS: [&str; 6] = [
     "mutatingwebhookconfigurations",
     "validatingwebhookconfigurations",
     "mutatingadmissionpolicies",
@@ -31,27 +31,27 @@ const SOURCES: [&str; 6] = [
 ];
 
 pub struct DynamicConfig {
-    sources: [Arc<Cache>; SOURCES.len()],
+    sources: [Arc<Cache>; CONFIG_STORAGE_PATHS.len()],
     manifests: Arc<Manifests>,
-    prepared: ArcSwap<Prepared>,
+    prepared: ArcSwap<AdmissionSnapshot>,
     preparing: Mutex<()>,
 }
 
 #[derive(Clone, Copy, Default, PartialEq)]
 struct Revisions {
-    caches: [u64; SOURCES.len()],
+    caches: [u64; CONFIG_STORAGE_PATHS.len()],
     manifests: u64,
 }
 
 /// A snapshot of all webhooks and policies, in the order in which they run.
 #[derive(Default)]
-pub struct Prepared {
+pub struct AdmissionSnapshot {
     /// `None` before the first preparation.
     revisions: Option<Revisions>,
     pub mutating: Vec<Webhook>,
     pub validating: Vec<Webhook>,
-    pub mutating_policies: Vec<Bound<Mutation>>,
-    pub validating_policies: Vec<Bound<Validation>>,
+    pub mutating_policies: Vec<BoundPolicy<Mutation>>,
+    pub validating_policies: Vec<BoundPolicy<Validation>>,
     /// The compiled policies, for reuse by the next snapshot.
     compiled: (CompiledPolicies<Mutation>, CompiledPolicies<Validation>),
 }
@@ -59,13 +59,13 @@ pub struct Prepared {
 impl DynamicConfig {
     /// Includes the webhooks and policies of `manifests`. Returns `None` if a kind that it needs has no cache.
     pub fn new(caches: &Caches, manifests: Arc<Manifests>) -> Option<Self> {
-        let found: Vec<Arc<Cache>> = SOURCES.iter().filter_map(|path| caches.get(path).cloned()).collect();
+        let found: Vec<Arc<Cache>> = CONFIG_STORAGE_PATHS.iter().filter_map(|path| caches.get(path).cloned()).collect();
         let sources = found.try_into().ok()?;
         Some(Self { sources, manifests, prepared: ArcSwap::default(), preparing: Mutex::new(()) })
     }
 
     /// Returns the snapshot of the current caches, which includes this server's own writes.
-    pub async fn current(&self, caches: &Caches) -> Result<Arc<Prepared>, ApiError> {
+    pub async fn current(&self, caches: &Caches) -> Result<Arc<AdmissionSnapshot>, ApiError> {
         for source in &self.sources {
             caches.wait_for_own_writes(source).await?;
         }
@@ -76,7 +76,7 @@ impl DynamicConfig {
         let _one = self.preparing.lock().await;
         let revisions = self.revisions();
         if self.prepared.load().revisions != Some(revisions) {
-            let prepared = blocking::run_blocking(|| self.prepare(revisions, &self.prepared.load_full()));
+            let prepared = blocking::run_blocking(|| self.build_snapshot(revisions, &self.prepared.load_full()));
             self.prepared.store(Arc::new(prepared));
         }
         Ok(self.prepared.load_full())
@@ -87,7 +87,7 @@ impl DynamicConfig {
         Revisions { caches, manifests: self.manifests.generation() }
     }
 
-    fn prepare(&self, revisions: Revisions, last: &Prepared) -> Prepared {
+    fn build_snapshot(&self, revisions: Revisions, last: &AdmissionSnapshot) -> AdmissionSnapshot {
         let [mutating, validating, changing, changing_bindings, judging, judging_bindings] = &self.sources;
         let of_mutating = |entry: &Entry| {
             let configuration = entry.typed::<MutatingWebhookConfiguration>()?;
@@ -111,7 +111,7 @@ impl DynamicConfig {
         };
         let static_mutating = loaded(PluginName::MutatingAdmissionPolicy).mutating_policies.clone();
         let static_validating = loaded(PluginName::ValidatingAdmissionPolicy).validating_policies.clone();
-        Prepared {
+        AdmissionSnapshot {
             revisions: Some(revisions),
             mutating: webhooks(PluginName::MutatingAdmissionWebhook, compile_webhooks(mutating, of_mutating)),
             validating: webhooks(PluginName::ValidatingAdmissionWebhook, compile_webhooks(validating, of_validating)),
@@ -122,10 +122,10 @@ impl DynamicConfig {
     }
 }
 
-impl Prepared {
+impl AdmissionSnapshot {
     /// Returns whether a webhook or policy of this step has a matching rule. Selectors and conditions are not checked.
     pub(super) fn has_rule_for(&self, request: &RuleAttributes<'_>, step: Step) -> bool {
-        let matches = |criteria: &Criteria| criteria.version(request).is_some();
+        let matches = |criteria: &MatchCriteria| criteria.matching_version(request).is_some();
         match step {
             Step::Admit => {
                 self.mutating.iter().any(|hook| matches(&hook.criteria))

@@ -33,7 +33,7 @@ impl RuleAttributes<'_> {
 }
 
 #[derive(Clone, Debug)]
-pub struct Criteria {
+pub struct MatchCriteria {
     /// `None` matches everything.
     rules: Option<Vec<NamedRuleWithOperations>>,
     excluded: Vec<NamedRuleWithOperations>,
@@ -43,7 +43,7 @@ pub struct Criteria {
     pub objects: Selector,
 }
 
-impl Criteria {
+impl MatchCriteria {
     pub fn of_webhook(hook: &MutatingWebhook) -> Self {
         Self {
             rules: Some(hook.rules.iter().flatten().cloned().map(for_any_name).collect()),
@@ -65,7 +65,7 @@ impl Criteria {
     }
 
     /// Returns the index of the version in which the rules match the request, if they do.
-    pub fn version(&self, attrs: &RuleAttributes<'_>) -> Option<usize> {
+    pub fn matching_version(&self, attrs: &RuleAttributes<'_>) -> Option<usize> {
         if self.first_match(&self.excluded, attrs).is_some() {
             return None;
         }
@@ -78,11 +78,11 @@ impl Criteria {
     /// Prefers the version of the request. Otherwise the first matching rule decides.
     fn first_match(&self, rules: &[NamedRuleWithOperations], attrs: &RuleAttributes<'_>) -> Option<usize> {
         let (own, others) = attrs.resources.split_first()?;
-        if rules.iter().any(|rule| covers(rule, attrs, own)) {
+        if rules.iter().any(|rule| rule_matches(rule, attrs, own)) {
             return Some(0);
         }
         let others = if self.equivalent { others } else { &[] };
-        let fits = |rule| others.iter().position(|other| covers(rule, attrs, other));
+        let fits = |rule| others.iter().position(|other| rule_matches(rule, attrs, other));
         rules.iter().find_map(fits).map(|at| at + 1)
     }
 }
@@ -99,7 +99,7 @@ fn for_any_name(rule: RuleWithOperations) -> NamedRuleWithOperations {
     NamedRuleWithOperations { api_groups, api_versions, operations, resources, scope, resource_names: None }
 }
 
-fn covers(rule: &NamedRuleWithOperations, attrs: &RuleAttributes<'_>, resource: &Gvr) -> bool {
+fn rule_matches(rule: &NamedRuleWithOperations, attrs: &RuleAttributes<'_>, resource: &Gvr) -> bool {
     let has = |list: &Option<Vec<String>>, wanted: &str| list.iter().flatten().any(|one| one == "*" || one == wanted);
     let scope = match rule.scope.as_deref() {
         Some("Namespaced") => attrs.namespaced(),
@@ -138,7 +138,7 @@ mod tests {
         let resources: Vec<Gvr> = std::iter::once(&parts[1]).chain(others).map(|text| gvr(text)).collect();
         let (subresource, namespace) = (parts[2].trim_matches('-'), parts[3].trim_matches('-'));
         let attrs = RuleAttributes { operation: parts[0], resources: &resources, subresource, namespace, name: "x" };
-        assert_eq!(Criteria::of_policy(&matching).version(&attrs), expected, "{matching:?} {request}");
+        assert_eq!(MatchCriteria::of_policy(&matching).matching_version(&attrs), expected, "{matching:?} {request}");
     }
 
     fn rule(groups: &str, versions: &str, resources: &str, rest: Value) -> Value {

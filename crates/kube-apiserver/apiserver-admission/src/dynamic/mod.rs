@@ -31,10 +31,10 @@ use apiserver_request::request::{Request, Writer};
 use apiserver_storage::conversion;
 use apiserver_storage::listers::Listers;
 use futures::future;
-use schema::apply::Managed;
+use schema::apply::ManagedFields;
 use serde_json::Value;
 
-use self::config::Prepared;
+use self::config::AdmissionSnapshot;
 use self::reinvocation::Reinvocation;
 use self::subject::{Objects, Subject};
 use self::webhook::Invocation;
@@ -66,7 +66,7 @@ pub struct TransientRequest<'a> {
 
 /// The webhooks and policies of one write, and their reinvocation state.
 pub(crate) struct DynamicAdmission<'a> {
-    prepared: Arc<Prepared>,
+    prepared: Arc<AdmissionSnapshot>,
     subject: Subject<'a>,
     attributes: Attributes<'a>,
     rounds: Reinvocation,
@@ -109,7 +109,7 @@ impl<'a> DynamicAdmission<'a> {
     }
 
     /// Copies the objects for the webhooks and policies of `steps`, unless none has a rule that matches the request.
-    async fn objects(&self, stored: Option<&Value>, steps: &[Step]) -> Result<Objects, ApiError> {
+    async fn request_objects(&self, stored: Option<&Value>, steps: &[Step]) -> Result<Objects, ApiError> {
         if !self.has_rules(steps) {
             return Ok(Objects { object: None, old: None });
         }
@@ -121,7 +121,7 @@ impl<'a> DynamicAdmission<'a> {
 
     /// Lets policies and webhooks change the object. Returns whether a second round is needed.
     pub async fn mutate(&mut self, stored: &mut Value) -> Result<bool, ApiError> {
-        let mut objects = self.objects(Some(stored), &[Step::Admit]).await?;
+        let mut objects = self.request_objects(Some(stored), &[Step::Admit]).await?;
         if !mutate(&self.prepared, &self.subject, &mut objects, &mut self.rounds).await? {
             return Ok(false);
         }
@@ -142,26 +142,26 @@ impl<'a> DynamicAdmission<'a> {
     /// Runs the second round, for webhooks and policies with `reinvocationPolicy: IfNeeded`.
     pub(crate) async fn reinvoke(&mut self, stored: &mut Value, changed_here: bool) -> Result<(), ApiError> {
         if changed_here {
-            self.rounds.changed();
+            self.rounds.record_change();
         }
         self.rounds.begin_second_round();
         self.mutate(stored).await.map(drop)
     }
 
     pub async fn validate(&self, stored: Option<&Value>) -> Result<(), ApiError> {
-        validate(&self.prepared, &self.subject, &self.objects(stored, &[Step::Validate]).await?).await
+        validate(&self.prepared, &self.subject, &self.request_objects(stored, &[Step::Validate]).await?).await
     }
 
     /// Runs mutating and validating webhooks and policies for a deletion. None of them can change it.
     pub async fn delete(&mut self) -> Result<(), ApiError> {
-        let mut objects = self.objects(None, &[Step::Admit, Step::Validate]).await?;
+        let mut objects = self.request_objects(None, &[Step::Admit, Step::Validate]).await?;
         mutate(&self.prepared, &self.subject, &mut objects, &mut self.rounds).await?;
         validate(&self.prepared, &self.subject, &objects).await
     }
 }
 
 /// Returns the webhooks and policies, or `None` if there are none. That common case is very cheap.
-async fn configured_admission(api: &dyn DynamicContext) -> Result<Option<Arc<Prepared>>, ApiError> {
+async fn configured_admission(api: &dyn DynamicContext) -> Result<Option<Arc<AdmissionSnapshot>>, ApiError> {
     let prepared = api.dynamic_config().current(api.caches()).await?;
     if prepared.is_empty() {
         return Ok(None);
@@ -232,7 +232,7 @@ fn subject_of<'a>(call: &TransientRequest<'a>, operation: Operation, object: &Va
 
 /// Runs mutating policies, then mutating webhooks, one at a time. Each sees the result of the previous one.
 async fn mutate(
-    prepared: &Prepared,
+    prepared: &AdmissionSnapshot,
     subject: &Subject<'_>,
     objects: &mut Objects,
     rounds: &mut Reinvocation,
@@ -248,7 +248,7 @@ async fn mutate(
             else {
                 continue;
             };
-            let turn = Invocation { round: rounds.number(), index, version };
+            let turn = Invocation { round: rounds.round_number(), index, version };
             let changed = subject.request.wait_for_webhooks(hook.mutate(subject, objects, turn)).await?;
             rounds.record(&hook.id, hook.reinvokes, changed);
             any |= changed;
@@ -259,7 +259,7 @@ async fn mutate(
 }
 
 /// Runs validating policies, then all validating webhooks concurrently. The first denial is returned.
-async fn validate(prepared: &Prepared, subject: &Subject<'_>, objects: &Objects) -> Result<(), ApiError> {
+async fn validate(prepared: &AdmissionSnapshot, subject: &Subject<'_>, objects: &Objects) -> Result<(), ApiError> {
     let plugins = Runner { api: subject.api, step: Step::Validate, operation: subject.operation };
     let policies = policies::validate(&prepared.validating_policies, subject, objects);
     plugins.run(PluginName::ValidatingAdmissionPolicy, policies).await?;
@@ -281,9 +281,9 @@ fn restore_invalid_managed_fields(writer: &Writer<'_>, before: &Value, mutated: 
     if *owners == mutated["metadata"]["managedFields"] {
         return;
     }
-    if let Err(error) = Managed::of(mutated) {
+    if let Err(error) = ManagedFields::of(mutated) {
         let why = "this could be caused by an outdated mutating admission controller; please fix your requests";
         writer.warn(format!(".metadata.managedFields was in an invalid state after admission; {why}: {error}"));
-        Managed::of(before).unwrap_or_default().write(mutated);
+        ManagedFields::of(before).unwrap_or_default().write(mutated);
     }
 }

@@ -55,7 +55,7 @@ pub async fn collect(
     if found.is_empty() && reference.parameter_not_found_action.as_deref() == Some("Deny") {
         return Err("no params found for policy binding with `Deny` parameterNotFoundAction".to_owned());
     }
-    conversion::all_served(api, kind, found).await.map_err(|error| error.to_string())
+    conversion::all_to_served_version(api, kind, found).await.map_err(|error| error.to_string())
 }
 
 /// Returns the namespace to search. For a namespaced parameter kind, it defaults to that of the admitted object.

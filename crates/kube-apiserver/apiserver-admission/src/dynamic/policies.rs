@@ -16,7 +16,7 @@ use serde_json::Value;
 
 use super::annotations::validation_failure;
 use super::params;
-use super::policy::{Binding, Body, Bound, Mutation, Policy, Validation};
+use super::policy::{Binding, BoundPolicy, CompiledBody, Mutation, Policy, Validation};
 use super::reinvocation::Reinvocation;
 use super::subject::{Objects, Subject};
 
@@ -52,7 +52,7 @@ struct AuditAnnotations {
 }
 
 impl AuditAnnotations {
-    fn fail(&mut self, policy: &str, binding: &Binding, finding: &Finding) {
+    fn record_failure(&mut self, policy: &str, binding: &Binding, finding: &Finding) {
         if !finding.is_fatal
             && binding.actions.iter().any(|action| action == "Audit")
             && self.failures.len() < MAX_FAILURES
@@ -74,7 +74,7 @@ impl AuditAnnotations {
 
 /// One evaluation of a policy, with one binding and one parameter.
 struct Evaluation<'a, R> {
-    body: &'a Body<R>,
+    body: &'a CompiledBody<R>,
     binding: &'a Binding,
     param: Value,
     version: usize,
@@ -83,17 +83,17 @@ struct Evaluation<'a, R> {
 }
 
 /// A configuration error that prevents evaluating a policy, for one binding or for all.
-struct Failure<'a> {
+struct PolicyConfigError<'a> {
     binding: Option<&'a Binding>,
     why: String,
 }
 
 /// Returns the evaluations that apply to a write. A misconfigured binding does not affect the others.
 async fn evaluations<'a, R>(
-    bound: &'a Bound<R>,
+    bound: &'a BoundPolicy<R>,
     subject: &Subject<'_>,
     objects: &Objects,
-) -> Vec<Result<Evaluation<'a, R>, Failure<'a>>> {
+) -> Vec<Result<Evaluation<'a, R>, PolicyConfigError<'a>>> {
     let row = &subject.kinds[0].row;
     let is_policy = row.group == super::GROUP && !row.plural.ends_with("webhookconfigurations");
     // Policies never apply to authentication and authorization reviews.
@@ -101,7 +101,7 @@ async fn evaluations<'a, R>(
         return Vec::new();
     }
     let unusable =
-        |why: String| vec![Err(Failure { binding: None, why: format!("failed to configure policy: {why}") })];
+        |why: String| vec![Err(PolicyConfigError { binding: None, why: format!("failed to configure policy: {why}") })];
     let version = match subject.matched_version(&bound.policy.criteria, objects) {
         Ok(Some(version)) => version,
         Ok(None) => return Vec::new(),
@@ -124,7 +124,7 @@ async fn evaluations<'a, R>(
             })),
             Err(why) => {
                 let why = format!("failed to configure binding: {why}");
-                found.push(Err(Failure { binding: Some(binding), why }));
+                found.push(Err(PolicyConfigError { binding: Some(binding), why }));
             }
         }
     }
@@ -157,7 +157,7 @@ impl<R> Evaluation<'_, R> {
 
     /// Adds what only the expressions after `matchConditions` can see.
     fn bind_policy_variables(&self, subject: &Subject<'_>, variables: &mut Variables) {
-        subject.bind_matched(variables, self.version);
+        subject.bind_matched_version(variables, self.version);
         for (name, expression) in &self.body.variables {
             variables.define(name, expression);
         }
@@ -166,7 +166,7 @@ impl<R> Evaluation<'_, R> {
 
 /// Evaluates all validating policies. Warnings go to the client, and the first denial is returned.
 pub fn validate<'a>(
-    policies: &'a [Bound<Validation>],
+    policies: &'a [BoundPolicy<Validation>],
     subject: &'a Subject<'a>,
     objects: &'a Objects,
 ) -> BoxFuture<'a, Result<(), ApiError>> {
@@ -178,8 +178,8 @@ pub fn validate<'a>(
                 let of = match of {
                     Ok(of) => of,
                     Err(_) if policy.ignores_failure => continue,
-                    Err(Failure { binding, why }) => {
-                        verdict = verdict.and(Err(denied(subject, policy, binding, Finding::of(why))));
+                    Err(PolicyConfigError { binding, why }) => {
+                        verdict = verdict.and(Err(denial_error(subject, policy, binding, Finding::of(why))));
                         continue;
                     }
                 };
@@ -194,7 +194,7 @@ pub fn validate<'a>(
                             start,
                         );
                     }
-                    notes.fail(&policy.name, binding, &finding);
+                    notes.record_failure(&policy.name, binding, &finding);
                     if binding.warns && !finding.is_fatal {
                         let (policy, binding, why) = (&policy.name, &binding.name, &finding.message);
                         subject.request.warn(format!(
@@ -202,7 +202,7 @@ pub fn validate<'a>(
                         ));
                     }
                     if binding.denies || finding.is_fatal {
-                        verdict = verdict.and(Err(denied(subject, policy, Some(binding), finding)));
+                        verdict = verdict.and(Err(denial_error(subject, policy, Some(binding), finding)));
                     }
                 }
             }
@@ -227,7 +227,7 @@ async fn evaluate(
         let mut found = findings(&of.body.rules, variables.with_cost_budget(COST_BUDGET), policy.ignores_failure);
         let variables = variables.with_cost_budget(COST_BUDGET);
         for (key, value) in &of.body.annotations {
-            match value.json(variables) {
+            match value.evaluate_json(variables) {
                 Ok(Value::String(text)) if !text.trim().is_empty() => {
                     notes.by_key.entry(format!("{}/{key}", policy.name)).or_default().insert(text.trim().to_owned());
                 }
@@ -246,10 +246,10 @@ async fn evaluate(
 
 /// Returns the validations that are false or cannot be evaluated.
 fn findings(rules: &[Validation], variables: &Variables, ignores_failure: bool) -> Vec<Finding> {
-    let check = |rule: &Validation| match rule.expression.holds(variables) {
+    let check = |rule: &Validation| match rule.expression.evaluate_bool(variables) {
         Ok(true) => None,
         Ok(false) => {
-            let made = rule.message_expression.as_ref().and_then(|expression| expression.message(variables));
+            let made = rule.message_expression.as_ref().and_then(|expression| expression.evaluate_message(variables));
             let given = || rule.message.as_deref().map(|message| message.trim().to_owned());
             let usual = || format!("failed expression: {}", rule.expression.text().trim());
             let message = made.or_else(given).unwrap_or_else(usual);
@@ -261,7 +261,7 @@ fn findings(rules: &[Validation], variables: &Variables, ignores_failure: bool) 
     rules.iter().enumerate().filter_map(|(index, rule)| Some(Finding { index, ..check(rule)? })).collect()
 }
 
-fn denied<R>(subject: &Subject<'_>, policy: &Policy<R>, binding: Option<&Binding>, finding: Finding) -> ApiError {
+fn denial_error<R>(subject: &Subject<'_>, policy: &Policy<R>, binding: Option<&Binding>, finding: Finding) -> ApiError {
     let by = binding.map(|binding| format!(" with binding '{}'", binding.name)).unwrap_or_default();
     let why = format!("ValidatingAdmissionPolicy '{}'{by} denied request: {}", policy.name, finding.message);
     let mut status = subject.forbidden(&why).into_status();
@@ -281,7 +281,7 @@ fn denied<R>(subject: &Subject<'_>, policy: &Policy<R>, binding: Option<&Binding
 ///
 /// As upstream, every `IfNeeded` policy then runs again, even if it made the only change or nothing changed.
 pub fn mutate<'a>(
-    policies: &'a [Bound<Mutation>],
+    policies: &'a [BoundPolicy<Mutation>],
     subject: &'a Subject<'a>,
     objects: &'a mut Objects,
     rounds: &'a mut Reinvocation,
@@ -314,8 +314,8 @@ pub fn mutate<'a>(
             }
         }
         // Do this only in the first round. In the second, it would reinvoke webhooks although nothing may have changed.
-        if any && rounds.number() == 0 {
-            rounds.changed();
+        if any && rounds.round_number() == 0 {
+            rounds.record_change();
         }
         Ok(any)
     })
@@ -358,7 +358,7 @@ async fn apply(
     }
     let (before, mut outcome) = (objects.object.clone(), Outcome::Failed);
     for mutation in &of.body.rules {
-        let taken = match mutated(mutation, of, subject, objects).await {
+        let taken = match apply_mutation(mutation, of, subject, objects).await {
             Ok(new) => {
                 if matches!(mutation, Mutation::Patch(_)) {
                     // As upstream, an unknown field fails the request, whatever the failure policy is.
@@ -377,7 +377,7 @@ async fn apply(
 }
 
 /// Applies one mutation, in the version that the policy matched.
-async fn mutated(
+async fn apply_mutation(
     mutation: &Mutation,
     of: &Evaluation<'_, Mutation>,
     subject: &Subject<'_>,
@@ -387,16 +387,16 @@ async fn mutated(
     let mut variables = of.condition_variables(subject, objects).await?;
     of.bind_policy_variables(subject, &mut variables);
     let (Mutation::Patch(expression) | Mutation::Configuration(expression)) = mutation;
-    let made = run_blocking(|| expression.json(&variables)).map_err(|e| e.to_string())?;
+    let made = run_blocking(|| expression.evaluate_json(&variables)).map_err(|e| e.to_string())?;
     if matches!(mutation, Mutation::Patch(_)) {
-        return patched(shown, made);
+        return apply_json_patch(shown, made);
     }
-    let node = subject.node(of.version).ok_or("cannot use ApplyConfiguration: the kind has no schema")?;
+    let node = subject.merge_schema(of.version).ok_or("cannot use ApplyConfiguration: the kind has no schema")?;
     schema::apply::overlay(&shown, &made, node).map_err(|why| format!("error applying patch: {why}"))
 }
 
 /// Applies a JSON patch. A failed `test` operation leaves the object unchanged.
-fn patched(object: Value, operations: Value) -> Result<Value, String> {
+fn apply_json_patch(object: Value, operations: Value) -> Result<Value, String> {
     let patch: json_patch::Patch = serde_json::from_value(operations).map_err(|e| format!("JSON Patch: {e}"))?;
     let mut new = object.clone();
     match apply_patch(&mut new, &patch) {
@@ -445,7 +445,7 @@ mod tests {
     #[test]
     fn patches() {
         let check = |operations: Value, expected: Option<Value>| {
-            assert_eq!(patched(json!({"a": 1}), operations).ok(), expected);
+            assert_eq!(apply_json_patch(json!({"a": 1}), operations).ok(), expected);
         };
         check(json!([{"op": "add", "path": "/b", "value": 2}]), Some(json!({"a": 1, "b": 2})));
         let tested = json!([{"op": "test", "path": "/a", "value": 3}, {"op": "add", "path": "/b", "value": 2}]);

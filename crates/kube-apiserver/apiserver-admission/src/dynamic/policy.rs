@@ -13,19 +13,19 @@ use k8s_openapi::api::admissionregistration::v1::{
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use schema::cel::{Expression, Scope};
 
-use super::matching::Criteria;
+use super::matching::MatchCriteria;
 
 /// A validating or mutating policy, whose rules have the type `R`.
 pub struct Policy<R> {
     pub name: String,
     pub ignores_failure: bool,
-    pub criteria: Criteria,
+    pub criteria: MatchCriteria,
     /// The compiled policy, or why it is invalid. An invalid policy that fails closed denies the requests that it
     /// matches.
-    pub body: Result<Body<R>, String>,
+    pub body: Result<CompiledBody<R>, String>,
 }
 
-pub struct Body<R> {
+pub struct CompiledBody<R> {
     pub param_kind: Option<ParamKind>,
     pub conditions: Vec<Expression>,
     pub variables: Vec<(String, Expression)>,
@@ -51,7 +51,7 @@ pub enum Mutation {
 pub struct Binding {
     pub name: String,
     /// `None` matches everything that the policy matches.
-    pub criteria: Option<Criteria>,
+    pub criteria: Option<MatchCriteria>,
     pub param_ref: Option<ParamRef>,
     pub denies: bool,
     pub warns: bool,
@@ -60,14 +60,14 @@ pub struct Binding {
 }
 
 /// A policy with its bindings.
-pub struct Bound<R> {
+pub struct BoundPolicy<R> {
     pub policy: Arc<Policy<R>>,
     pub bindings: Vec<Binding>,
     /// Whether it is from a manifest.
     pub(super) is_static: bool,
 }
 
-impl<R> Clone for Bound<R> {
+impl<R> Clone for BoundPolicy<R> {
     fn clone(&self) -> Self {
         Self { policy: self.policy.clone(), bindings: self.bindings.clone(), is_static: self.is_static }
     }
@@ -91,7 +91,7 @@ pub fn compile_all<R: PolicyKind>(
     policies: &Cache,
     bindings: &Cache,
     known: &CompiledPolicies<R>,
-) -> (Vec<Bound<R>>, CompiledPolicies<R>) {
+) -> (Vec<BoundPolicy<R>>, CompiledPolicies<R>) {
     let mut bound: HashMap<String, Vec<Binding>> = HashMap::new();
     for entry in bindings.all() {
         match entry.typed::<R::Binding>() {
@@ -118,32 +118,32 @@ pub fn compile_all<R: PolicyKind>(
         let policy = known.get(&key).cloned().unwrap_or_else(|| Arc::new(R::policy(typed)));
         now_known.insert(key, policy.clone());
         if let Some(bindings) = bound.remove(entry.name()) {
-            found.push(Bound { policy, bindings, is_static: false });
+            found.push(BoundPolicy { policy, bindings, is_static: false });
         }
     }
     (found, now_known)
 }
 
 /// The fields that validating and mutating policies share.
-struct Common {
+struct CommonPolicyFields {
     param_kind: Option<ParamKind>,
     conditions: Option<Vec<MatchCondition>>,
     variables: Option<Vec<Variable>>,
     annotations: Vec<AuditAnnotation>,
 }
 
-impl Common {
-    fn body<R>(
+impl CommonPolicyFields {
+    fn compile_body<R>(
         self,
         reinvokes: bool,
         makes_objects: bool,
         rules: impl FnOnce(Scope) -> Result<Vec<R>, String>,
-    ) -> Result<Body<R>, String> {
+    ) -> Result<CompiledBody<R>, String> {
         let plain = Scope { params: self.param_kind.is_some(), ..Scope::default() };
         let scope = Scope { variables: true, ..plain };
         let variable = |variable: Variable| Ok((variable.name, compile(&variable.expression, scope)?));
         let annotation = |one: AuditAnnotation| Ok((one.key, compile(&one.value_expression, scope)?));
-        Ok(Body {
+        Ok(CompiledBody {
             conditions: match_conditions::compile(&self.conditions, plain)?,
             variables: self.variables.into_iter().flatten().map(variable).collect::<Result<_, String>>()?,
             rules: rules(Scope { makes_objects, ..scope })?,
@@ -158,8 +158,8 @@ fn compile(text: &str, scope: Scope) -> Result<Expression, String> {
     Expression::compile(text, scope).map_err(|error| error.to_string())
 }
 
-fn constraints(given: &Option<MatchResources>) -> Criteria {
-    Criteria::of_policy(given.as_ref().unwrap_or(&MatchResources::default()))
+fn constraints(given: &Option<MatchResources>) -> MatchCriteria {
+    MatchCriteria::of_policy(given.as_ref().unwrap_or(&MatchResources::default()))
 }
 
 impl Validation {
@@ -181,14 +181,14 @@ impl PolicyKind for Validation {
     fn policy(policy: Self::Policy) -> Policy<Self> {
         let spec = policy.spec.unwrap_or_default();
         let criteria = constraints(&spec.match_constraints);
-        let common = Common {
+        let common = CommonPolicyFields {
             param_kind: spec.param_kind,
             conditions: spec.match_conditions,
             variables: spec.variables,
             annotations: spec.audit_annotations.unwrap_or_default(),
         };
         let rules = spec.validations.into_iter().flatten();
-        let body = common.body(false, false, |scope| rules.map(|rule| Self::new(rule, scope)).collect());
+        let body = common.compile_body(false, false, |scope| rules.map(|rule| Self::new(rule, scope)).collect());
         let ignores_failure = spec.failure_policy.as_deref() == Some("Ignore");
         Policy { name: policy.metadata.name.unwrap_or_default(), ignores_failure, criteria, body }
     }
@@ -198,7 +198,7 @@ impl PolicyKind for Validation {
         let has = |action: &str| spec.validation_actions.iter().any(|one| one == action);
         let (denies, warns) = (has("Deny"), has("Warn"));
         let name = binding.metadata.name.unwrap_or_default();
-        let criteria = spec.match_resources.as_ref().map(Criteria::of_policy);
+        let criteria = spec.match_resources.as_ref().map(MatchCriteria::of_policy);
         (
             spec.policy_name,
             Binding { name, criteria, param_ref: spec.param_ref, denies, warns, actions: spec.validation_actions },
@@ -213,14 +213,14 @@ impl PolicyKind for Mutation {
     fn policy(policy: Self::Policy) -> Policy<Self> {
         let spec = policy.spec.unwrap_or_default();
         let criteria = constraints(&spec.match_constraints);
-        let common = Common {
+        let common = CommonPolicyFields {
             param_kind: spec.param_kind,
             conditions: spec.match_conditions,
             variables: spec.variables,
             annotations: Vec::new(),
         };
         let reinvokes = spec.reinvocation_policy.as_deref() == Some("IfNeeded");
-        let body = common.body(reinvokes, true, |scope| {
+        let body = common.compile_body(reinvokes, true, |scope| {
             let text = |text: Option<String>| text.unwrap_or_default();
             let given = spec.mutations.into_iter().flatten();
             given
@@ -240,7 +240,7 @@ impl PolicyKind for Mutation {
     fn binding(binding: Self::Binding) -> (String, Binding) {
         let spec = binding.spec.unwrap_or_default();
         let name = binding.metadata.name.unwrap_or_default();
-        let criteria = spec.match_resources.as_ref().map(Criteria::of_policy);
+        let criteria = spec.match_resources.as_ref().map(MatchCriteria::of_policy);
         let binding =
             Binding { name, criteria, param_ref: spec.param_ref, denies: true, warns: false, actions: Vec::new() };
         (spec.policy_name.unwrap_or_default(), binding)

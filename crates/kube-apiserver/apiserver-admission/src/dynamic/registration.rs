@@ -94,7 +94,7 @@ mod tests {
     use super::*;
 
     fn count(version: Version, object: &Value, is_new: bool) -> (usize, usize) {
-        let catalog = Catalog::of(Features::of(version));
+        let catalog = Catalog::for_features(Features::of(version));
         let kind = catalog.find(GROUP, "v1", "mutatingwebhookconfigurations").expect("built in");
         let (errors, warnings) = check(kind, object, is_new);
         (errors.len(), warnings.len())

@@ -13,7 +13,7 @@ pub struct Reinvocation {
 
 impl Reinvocation {
     /// Returns 0 in the first round, and 1 in the second.
-    pub fn number(&self) -> usize {
+    pub fn round_number(&self) -> usize {
         self.is_second_round.into()
     }
 
@@ -24,7 +24,7 @@ impl Reinvocation {
     /// Records an invocation, and whether it changed the object.
     pub fn record(&mut self, id: &str, reinvokes: bool, changed: bool) {
         if changed {
-            self.changed();
+            self.record_change();
         }
         if reinvokes {
             self.invoked.insert(id.to_owned());
@@ -32,7 +32,7 @@ impl Reinvocation {
     }
 
     /// Records that the object has changed since the invocations so far.
-    pub fn changed(&mut self) {
+    pub fn record_change(&mut self) {
         self.due.extend(self.invoked.drain());
     }
 
@@ -56,7 +56,7 @@ mod tests {
         rounds.begin_second_round();
         assert_eq!(["a", "never", "b", "c"].map(|id| rounds.should_invoke(id)), [true, false, false, false]);
         // The server's own plugins have changed it, too.
-        rounds.changed();
+        rounds.record_change();
         assert_eq!(["a", "never", "b", "c"].map(|id| rounds.should_invoke(id)), [true, false, true, true]);
     }
 }

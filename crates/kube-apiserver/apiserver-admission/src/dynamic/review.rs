@@ -99,7 +99,7 @@ pub fn decode(bytes: &[u8], version: Version, uid: &str, mutating: bool) -> Resu
     Ok(Verdict {
         allowed,
         status: response.status.map(status),
-        patch: patch.as_deref().filter(|_| allowed).map(operations).transpose()?.unwrap_or_default(),
+        patch: patch.as_deref().filter(|_| allowed).map(decode_patch_operations).transpose()?.unwrap_or_default(),
         warnings: response.warnings.into_iter().flatten().flatten().collect(),
         audit_annotations: response.audit_annotations.unwrap_or_default(),
     })
@@ -111,7 +111,7 @@ fn status(mut fields: Map<String, Value>) -> Status {
     serde_json::from_value(fields.into()).unwrap_or_default()
 }
 
-fn operations(patch: &str) -> Result<Vec<Map<String, Value>>, String> {
+fn decode_patch_operations(patch: &str) -> Result<Vec<Map<String, Value>>, String> {
     let bytes = base64::prelude::BASE64_STANDARD
         .decode(patch.replace(['\r', '\n'], ""))
         .map_err(|e| format!("response.patch: {e}"))?;

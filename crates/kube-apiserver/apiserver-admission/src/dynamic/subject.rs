@@ -22,7 +22,7 @@ use schema::{FieldValidation, Node, Schemas};
 use serde_json::{Map, Value, json};
 
 use super::DynamicContext;
-use super::matching::{Criteria, Gvr, RuleAttributes};
+use super::matching::{Gvr, MatchCriteria, RuleAttributes};
 use crate::operation::Operation;
 
 const NAMESPACES: GroupResource<'static> = GroupResource { group: "", resource: "namespaces" };
@@ -107,8 +107,8 @@ impl<'a> Subject<'a> {
     }
 
     /// Returns the index of the version in which the criteria match this write, if they do.
-    pub fn matched_version(&self, criteria: &Criteria, objects: &Objects) -> Result<Option<usize>, ApiError> {
-        let Some(version) = criteria.version(&self.rule_attributes()) else { return Ok(None) };
+    pub fn matched_version(&self, criteria: &MatchCriteria, objects: &Objects) -> Result<Option<usize>, ApiError> {
+        let Some(version) = criteria.matching_version(&self.rule_attributes()) else { return Ok(None) };
         let labelled = |object: &Value| criteria.objects.matches_by(|key| meta::label(object, key));
         // The options of a stream cannot have labels, so no object selector matches them.
         let selected =
@@ -119,7 +119,7 @@ impl<'a> Subject<'a> {
         Ok(self.in_selected_namespace(criteria, objects)?.then_some(version))
     }
 
-    fn in_selected_namespace(&self, criteria: &Criteria, objects: &Objects) -> Result<bool, ApiError> {
+    fn in_selected_namespace(&self, criteria: &MatchCriteria, objects: &Objects) -> Result<bool, ApiError> {
         if criteria.namespaces.is_everything() || self.namespace.is_empty() {
             return Ok(true);
         }
@@ -181,10 +181,10 @@ impl<'a> Subject<'a> {
     }
 
     /// Returns the schema with which an apply configuration is merged into the object.
-    pub fn node(&self, version: usize) -> Option<&Node> {
+    pub fn merge_schema(&self, version: usize) -> Option<&Node> {
         match &self.subresource_kind {
             Some(row) => Schemas::builtin().kind(&row.group, &row.version, &row.kind),
-            None => self.kinds[version].object_schema().node(),
+            None => self.kinds[version].object_schema().ownership_schema(),
         }
     }
 
@@ -193,7 +193,7 @@ impl<'a> Subject<'a> {
     }
 
     /// The `request` of a review and of an expression, without its objects.
-    pub fn describe(&self, version: usize, uid: &str) -> Map<String, Value> {
+    pub fn review_request_fields(&self, version: usize, uid: &str) -> Map<String, Value> {
         let resource =
             |kind: &Kind| json!({"group": kind.row.group, "version": kind.row.version, "resource": kind.row.plural});
         let gvk = |kind: &Kind| {
@@ -228,26 +228,26 @@ impl<'a> Subject<'a> {
         let mut variables = Variables::default();
         variables.bind("object", &object);
         variables.bind("oldObject", &old);
-        let mut request = Value::Object(self.describe(version, ""));
+        let mut request = Value::Object(self.review_request_fields(version, ""));
         request["resource"] = request["requestResource"].clone();
         variables.bind("request", &request);
         variables.bind("namespaceObject", &Value::Null);
-        self.authorize(&mut variables);
+        self.bind_authorizer(&mut variables);
         Ok(variables)
     }
 
     /// Turns the variables of `matchConditions` into those of a policy's other expressions.
-    pub fn bind_matched(&self, variables: &mut Variables, version: usize) {
+    pub fn bind_matched_version(&self, variables: &mut Variables, version: usize) {
         if version != 0 {
-            variables.bind("request", &Value::Object(self.describe(version, "")));
+            variables.bind("request", &Value::Object(self.review_request_fields(version, "")));
         }
         if let Some(namespace) = self.namespace_entry().filter(|_| !self.kinds[0].is("", "namespaces")) {
             variables.bind("namespaceObject", &namespace.value());
         }
     }
 
-    fn authorize(&self, variables: &mut Variables) {
-        let (decide, user) = (self.api.authorizer().decider(), self.request.user.clone());
+    fn bind_authorizer(&self, variables: &mut Variables) {
+        let (decide, user) = (self.api.authorizer().decision_fn(), self.request.user.clone());
         let decisions = self.decisions.clone();
         let answer = move |check: &Check| {
             let key = format!("{check:?}");
@@ -261,7 +261,7 @@ impl<'a> Subject<'a> {
                 account
             });
             let decision = decide(account.as_ref().unwrap_or(&user), &attributes(check));
-            let error = authz::failure(&decision).map(str::to_owned);
+            let error = authz::webhook_failure(&decision).map(str::to_owned);
             let answer = Decision { allowed: decision.allowed, reason: decision.reason, error };
             let mut decisions = decisions.lock();
             if decisions.len() < MAX_DECISIONS {
@@ -278,7 +278,7 @@ impl<'a> Subject<'a> {
             name: self.name.clone(),
             ..Check::default()
         };
-        variables.authorize(Arc::new(answer), written);
+        variables.bind_authorizer(Arc::new(answer), written);
     }
 }
 

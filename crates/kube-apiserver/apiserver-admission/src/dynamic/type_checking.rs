@@ -7,7 +7,7 @@ use api::meta;
 use apiserver_model::blocking;
 use apiserver_model::catalog::{Catalog, Kind};
 use apiserver_model::object::{items, text};
-use schema::cel::{Models, ResultType};
+use schema::cel::{ResultType, TypeEnvironment};
 use serde_json::{Value, json};
 
 use super::GROUP;
@@ -33,7 +33,7 @@ pub fn update_status(catalog: &Catalog, kind: &Kind, policy: &mut Value) {
 /// The types of a policy's variables for one matched kind.
 struct VariableTypes<'n> {
     kind: String,
-    models: Models<'n>,
+    models: TypeEnvironment<'n>,
 }
 
 fn warnings(catalog: &Catalog, spec: &Value) -> Vec<Value> {
@@ -69,12 +69,12 @@ fn warnings(catalog: &Catalog, spec: &Value) -> Vec<Value> {
 }
 
 fn variable_types<'n>(kind: &'n Kind, params: Option<&'n Kind>) -> Option<VariableTypes<'n>> {
-    let model = kind.object_schema().node()?;
-    let mut models = Models::of_admission();
-    models.name("object", model);
-    models.name("oldObject", model);
-    if let Some(model) = params.and_then(|kind| kind.object_schema().node()) {
-        models.name("params", model);
+    let model = kind.object_schema().ownership_schema()?;
+    let mut models = TypeEnvironment::of_admission();
+    models.declare("object", model);
+    models.declare("oldObject", model);
+    if let Some(model) = params.and_then(|kind| kind.object_schema().ownership_schema()) {
+        models.declare("params", model);
     }
     let row = &kind.row;
     Some(VariableTypes { kind: format!("{}/{}, Kind={}", row.group, row.version, row.kind), models })
@@ -84,7 +84,7 @@ fn variable_types<'n>(kind: &'n Kind, params: Option<&'n Kind>) -> Option<Variab
 fn matched_kinds(catalog: &Catalog, constraints: &Value) -> Vec<Arc<Kind>> {
     let mut kinds: Vec<Arc<Kind>> = Vec::new();
     for rule in items(&constraints["resourceRules"]) {
-        for (group, version) in pairs(&rule["apiGroups"], &rule["apiVersions"]) {
+        for (group, version) in string_pairs(&rule["apiGroups"], &rule["apiVersions"]) {
             let found = items(&rule["resources"]).filter_map(Value::as_str);
             let found = found.filter_map(|plural| catalog.find(group, version, plural)).cloned();
             for kind in found {
@@ -98,7 +98,7 @@ fn matched_kinds(catalog: &Catalog, constraints: &Value) -> Vec<Arc<Kind>> {
     kinds
 }
 
-fn pairs<'v>(a: &'v Value, b: &'v Value) -> impl Iterator<Item = (&'v str, &'v str)> {
+fn string_pairs<'v>(a: &'v Value, b: &'v Value) -> impl Iterator<Item = (&'v str, &'v str)> {
     let texts = |list: &'v Value| items(list).filter_map(Value::as_str);
     texts(a).flat_map(move |a| texts(b).map(move |b| (a, b)))
 }

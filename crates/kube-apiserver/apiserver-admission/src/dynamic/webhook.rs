@@ -10,7 +10,7 @@ use schema::cel::{Expression, MATCH_CONDITIONS_COST_BUDGET, Scope};
 use serde_json::Value;
 
 use super::annotations;
-use super::matching::Criteria;
+use super::matching::MatchCriteria;
 use super::registration::is_excluded_from_webhooks;
 use super::review::{self, Verdict};
 use super::subject::{Objects, Subject};
@@ -24,7 +24,7 @@ pub struct Webhook {
     pub name: String,
     /// Whether it has `reinvocationPolicy: IfNeeded`.
     pub reinvokes: bool,
-    pub criteria: Criteria,
+    pub criteria: MatchCriteria,
     /// The `matchConditions`. A compile error counts as their evaluation error.
     conditions: Result<Vec<Expression>, String>,
     /// The endpoint, or why it cannot be called.
@@ -73,7 +73,7 @@ impl Webhook {
             id: format!("{configuration}/{}", hook.name),
             name: hook.name.clone(),
             reinvokes: hook.reinvocation_policy.as_deref() == Some("IfNeeded"),
-            criteria: Criteria::of_webhook(hook),
+            criteria: MatchCriteria::of_webhook(hook),
             conditions: match_conditions::compile(&hook.match_conditions, Scope::default()),
             endpoint: Endpoint::new(&client_config).map_err(|error| format!("invalid webhook clientConfig: {error}")),
             version: review::Version::of(&hook.admission_review_versions),
@@ -144,7 +144,7 @@ impl Webhook {
             return Err(ApiError::internal(format!("admission webhook {:?} {why}", self.name)));
         };
         let mut patched = subject.in_version(object, version).await?;
-        let patch = patch_operations::read(answer.patch.into()).map_err(ApiError::internal)?;
+        let patch = patch_operations::decode_patch(answer.patch.into()).map_err(ApiError::internal)?;
         patch_operations::apply_patch(&mut patched, &patch).map_err(ApiError::internal)?;
         let new = subject.decode_mutated(&patched, version).await.map_err(ApiError::internal)?;
         let changed = new != *object;
@@ -208,7 +208,7 @@ impl Webhook {
         let review_version = self.version.ok_or_else(none)?;
         let endpoint = self.endpoint.as_ref().map_err(|why| Failure::Call(why.clone()))?;
         let uid = uuid::Uuid::new_v4().to_string();
-        let mut request = subject.describe(version, &uid);
+        let mut request = subject.review_request_fields(version, &uid);
         for (field, object) in [("object", &objects.object), ("oldObject", &objects.old)] {
             let shown = subject.in_version_or_null(object.as_ref(), version).await.map_err(Failure::Refused)?;
             request.insert(field.to_owned(), shown);

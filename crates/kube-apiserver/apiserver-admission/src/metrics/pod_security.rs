@@ -6,7 +6,7 @@ use prometheus_client::registry::Registry;
 use registry::pod_security::{Level, Standard, Version};
 
 /// The labels of a write: its operation, `pod` or `controller`, and its subresource.
-type Write = [&'static str; 3];
+type RequestLabels = [&'static str; 3];
 
 pub struct PodSecurityMetrics {
     evaluations: Counters<7>,
@@ -35,7 +35,7 @@ impl PodSecurityMetrics {
         metrics
     }
 
-    pub(crate) fn evaluated(&self, write: Write, mode: &'static str, standard: Standard, is_met: bool) {
+    pub(crate) fn evaluated(&self, write: RequestLabels, mode: &'static str, standard: Standard, is_met: bool) {
         // Future versions share one series, because a namespace label can name any version.
         let own_minor = u64::from(daemon::emulation::reported().minor());
         let version: Text = match (standard.level, standard.version) {
@@ -49,7 +49,7 @@ impl PodSecurityMetrics {
         self.evaluations.of([decision, level, version, mode, operation, resource, subresource]).inc();
     }
 
-    pub(crate) fn exempted(&self, write: Write) {
+    pub(crate) fn exempted(&self, write: RequestLabels) {
         self.exemptions.of(write.map(Text::from)).inc();
     }
 }

@@ -65,7 +65,7 @@ impl Attributes<'_> {
             return Ok(found);
         }
         // Another API server may have just created it.
-        self.listers.caches().fresh().await?;
+        self.listers.caches().wait_until_fresh().await?;
         cache.get(name).ok_or_else(|| ApiError::not_found(GroupResource { group: "", resource: "namespaces" }, name))
     }
 

@@ -23,7 +23,7 @@ pub(crate) async fn create(
     validate: impl AsyncFn(&Attributes<'_>, &Value) -> Result<(), ApiError>,
     mut object: Value,
 ) -> Result<Value, ApiError> {
-    let kind = listers.builtin().stored().find(|kind| object["kind"] == *kind.row.kind).expect("a built-in kind");
+    let kind = listers.builtin().stored_kinds().find(|kind| object["kind"] == *kind.row.kind).expect("a built-in kind");
     let arguments = AdmissionFlags::augment_args(clap::Command::new("test")).get_matches_from(["test"]);
     let attributes = Attributes {
         kind: &kind,

@@ -14,7 +14,7 @@ const LABEL: &str = "resource.kubernetes.io/admin-access";
 pub async fn validate(a: &Attributes<'_>, object: &Value) -> Result<(), ApiError> {
     let Some(path) = added_admin_access(a, object) else { return Ok(()) };
     // The label may just have been added or removed through another server.
-    a.listers.caches().fresh().await?;
+    a.listers.caches().wait_until_fresh().await?;
     let namespace = a.listers.cached("namespaces").get(meta::namespace(object));
     if namespace.is_some_and(|namespace| namespace.value()["metadata"]["labels"][LABEL] == "true") {
         return Ok(());
@@ -30,7 +30,9 @@ fn added_admin_access(a: &Attributes<'_>, object: &Value) -> Option<Path> {
     match a.operation {
         Operation::Create if is_claim => requested(&object["spec"]),
         Operation::Create if a.kind.is(GROUP, "resourceclaimtemplates") => requested(&object["spec"]["spec"]),
-        Operation::Update if is_claim && a.old.and_then(allocated).is_none() => allocated(object),
+        Operation::Update if is_claim && a.old.and_then(admin_access_in_allocation).is_none() => {
+            admin_access_in_allocation(object)
+        }
         _ => None,
     }
 }
@@ -41,7 +43,7 @@ fn requested(spec: &Value) -> Option<Path> {
     Some(Path::new("spec.devices.requests").index(at))
 }
 
-fn allocated(claim: &Value) -> Option<Path> {
+fn admin_access_in_allocation(claim: &Value) -> Option<Path> {
     let results = claim.pointer("/status/allocation/devices/results")?.as_array()?;
     let at = results.iter().position(|result| result["adminAccess"] == true)?;
     Some(Path::new("status.allocation.devices.results").index(at))

@@ -19,7 +19,7 @@ const CLIENT_SIGNER: &str = "kubernetes.io/kube-apiserver-client";
 
 /// Sets the requester of a new CSR to the user who creates it.
 pub fn admit(a: &Attributes<'_>, request: &mut Value) -> Result<(), ApiError> {
-    if !is_request(a, "") || a.operation != Operation::Create {
+    if !is_csr(a, "") || a.operation != Operation::Create {
         return Ok(());
     }
     let Some(spec) = request.get_mut("spec").and_then(Value::as_object_mut) else { return Ok(()) };
@@ -43,15 +43,15 @@ pub fn validate(a: &Attributes<'_>, request: &Value) -> Result<(), ApiError> {
     let old = a.old.unwrap_or(&Value::Null);
     match a.operation {
         Operation::Create
-            if is_request(a, "") && signer == CLIENT_SIGNER && a.is_on(PluginName::CertificateSubjectRestriction) =>
+            if is_csr(a, "") && signer == CLIENT_SIGNER && a.is_on(PluginName::CertificateSubjectRestriction) =>
         {
             check_subject(a, request)
         }
-        Operation::Update if is_request(a, "approval") && a.is_on(PluginName::CertificateApproval) => {
+        Operation::Update if is_csr(a, "approval") && a.is_on(PluginName::CertificateApproval) => {
             check_signer_permission(a, request, signer, "approve")
         }
         Operation::Update
-            if is_request(a, "status") && is_signer_update(old, request) && a.is_on(PluginName::CertificateSigning) =>
+            if is_csr(a, "status") && is_signer_update(old, request) && a.is_on(PluginName::CertificateSigning) =>
         {
             check_signer_permission(a, request, signer, "sign")
         }
@@ -59,7 +59,7 @@ pub fn validate(a: &Attributes<'_>, request: &Value) -> Result<(), ApiError> {
     }
 }
 
-fn is_request(a: &Attributes<'_>, subresource: &str) -> bool {
+fn is_csr(a: &Attributes<'_>, subresource: &str) -> bool {
     a.subresource == subresource && a.kind.is(GROUP, "certificatesigningrequests")
 }
 
@@ -86,7 +86,7 @@ fn check_signer_permission(a: &Attributes<'_>, request: &Value, signer: &str, ve
 }
 
 /// Returns whether the subject of the requested certificate passes a test.
-pub fn subject_is(
+pub fn subject_matches(
     a: &Attributes<'_>,
     request: &Value,
     holds: impl Fn(&X509Name<'_>) -> bool,
@@ -104,7 +104,7 @@ fn check_subject(a: &Attributes<'_>, request: &Value) -> Result<(), ApiError> {
     let refuse = |why: &str| Err(a.forbidden(meta::name(request), why));
     // Ignore zero bytes, because some ASN.1 string types use several bytes per character.
     let is_masters = |group: &[u8]| group.iter().filter(|byte| **byte != 0).eq(MASTERS.as_bytes());
-    if subject_is(a, request, |subject| subject.iter_organization().any(|group| is_masters(group.as_slice())))? {
+    if subject_matches(a, request, |subject| subject.iter_organization().any(|group| is_masters(group.as_slice())))? {
         return refuse(&format!("use of {CLIENT_SIGNER} signer with {MASTERS} group is not allowed"));
     }
     Ok(())

@@ -10,7 +10,7 @@ use crate::plugin::Attributes;
 pub fn warn(a: &Attributes<'_>, object: &Value) {
     let Some(custom) = &a.kind.custom else { return };
     if let Some(old) = a.old.filter(|_| custom.has_ratcheted()) {
-        run_blocking(|| custom.ratcheted(object, old)).iter().for_each(|error| a.writer.warn(error.to_string()));
+        run_blocking(|| custom.ratcheted_errors(object, old)).iter().for_each(|error| a.writer.warn(error.to_string()));
     }
     let before = a.old.map(meta::finalizers).unwrap_or_default();
     for name in meta::finalizers(object) {

@@ -11,7 +11,7 @@ use crate::operation::Operation;
 use crate::plugin::Attributes;
 
 /// The settings of one of the two plugins.
-struct Rule {
+struct DefaultClassRule {
     plugin: PluginName,
     group: &'static str,
     plural: &'static str,
@@ -25,8 +25,8 @@ struct Rule {
     annotation: &'static str,
 }
 
-const RULES: [Rule; 2] = [
-    Rule {
+const RULES: [DefaultClassRule; 2] = [
+    DefaultClassRule {
         plugin: PluginName::DefaultStorageClass,
         group: "",
         plural: "persistentvolumeclaims",
@@ -35,7 +35,7 @@ const RULES: [Rule; 2] = [
         field: "storageClassName",
         annotation: "volume.beta.kubernetes.io/storage-class",
     },
-    Rule {
+    DefaultClassRule {
         plugin: PluginName::DefaultIngressClass,
         group: "networking.k8s.io",
         plural: "ingresses",
@@ -47,7 +47,7 @@ const RULES: [Rule; 2] = [
 ];
 
 pub async fn admit(a: &Attributes<'_>, object: &mut Value) -> Result<(), ApiError> {
-    let here = |rule: &&Rule| a.kind.is(rule.group, rule.plural) && a.is_on(rule.plugin);
+    let here = |rule: &&DefaultClassRule| a.kind.is(rule.group, rule.plural) && a.is_on(rule.plugin);
     let Some(rule) = RULES.iter().find(here).filter(|_| a.operation == Operation::Create && a.subresource.is_empty())
     else {
         return Ok(());
@@ -58,19 +58,19 @@ pub async fn admit(a: &Attributes<'_>, object: &mut Value) -> Result<(), ApiErro
     let classes = a.listers.cached(rule.classes);
     a.listers.caches().wait_for_own_writes(classes).await?;
     let classes: Vec<Value> = classes.all().into_iter().map(|class| class.value()).collect();
-    if let (Some(class), Some(spec)) = (default_of(rule, &classes), object["spec"].as_object_mut()) {
+    if let (Some(class), Some(spec)) = (default_class_name(rule, &classes), object["spec"].as_object_mut()) {
         spec.insert(rule.field.to_owned(), class.into());
     }
     Ok(())
 }
 
 /// An empty name counts too: it explicitly requests no class.
-fn names_class(rule: &Rule, object: &Value) -> bool {
+fn names_class(rule: &DefaultClassRule, object: &Value) -> bool {
     !object["spec"][rule.field].is_null() || meta::annotation(object, rule.annotation).is_some()
 }
 
 /// If there are several defaults, the newest wins, and then the first by name.
-fn default_of<'a>(rule: &Rule, classes: &'a [Value]) -> Option<&'a str> {
+fn default_class_name<'a>(rule: &DefaultClassRule, classes: &'a [Value]) -> Option<&'a str> {
     let marked =
         |class: &&Value| rule.default_annotations.iter().any(|mark| meta::annotation(class, mark) == Some("true"));
     let first = |class: &&Value| (Reverse(meta::creation_timestamp(class)), meta::name(class).to_owned());
@@ -91,8 +91,8 @@ mod tests {
     #[test]
     fn the_newest_default_counts() {
         let [storage, ingress] = &RULES;
-        let check = |rule: &Rule, classes: &[Value], expected: Option<&str>| {
-            assert_eq!(default_of(rule, classes), expected, "{classes:?}");
+        let check = |rule: &DefaultClassRule, classes: &[Value], expected: Option<&str>| {
+            assert_eq!(default_class_name(rule, classes), expected, "{classes:?}");
         };
         let [mark, beta] = [storage.default_annotations[0], storage.default_annotations[1]];
         check(storage, &[], None);
@@ -104,7 +104,7 @@ mod tests {
     #[test]
     fn an_explicit_class_is_kept() {
         let [storage, ingress] = &RULES;
-        let check = |rule: &Rule, object: Value, expected: bool| {
+        let check = |rule: &DefaultClassRule, object: Value, expected: bool| {
             assert_eq!(names_class(rule, &object), expected, "{object}");
         };
         check(storage, json!({"spec": {}}), false);

@@ -11,7 +11,7 @@ use crate::operation::Operation;
 use crate::plugin::Attributes;
 
 /// Maximum length of each part of a rate limit key, because clients choose those values.
-const MAX_PART: usize = 253;
+const MAX_KEY_PART_LENGTH: usize = 253;
 
 pub async fn validate(a: &Attributes<'_>, event: &Value) -> Result<(), ApiError> {
     let is_event = a.kind.is("", "events") || a.kind.is("events.k8s.io", "events");
@@ -32,7 +32,7 @@ pub async fn validate(a: &Attributes<'_>, event: &Value) -> Result<(), ApiError>
                     .into_iter()
                     .chain(object)
                     .filter_map(Value::as_str)
-                    .flat_map(|part| part.chars().take(MAX_PART))
+                    .flat_map(|part| part.chars().take(MAX_KEY_PART_LENGTH))
                     .collect()
             }
         };

@@ -12,7 +12,7 @@ use crate::plugin::Attributes;
 pub async fn validate(a: &Attributes<'_>, object: &Value) -> Result<(), ApiError> {
     let claims =
         a.kind.is("", "persistentvolumeclaims") && a.subresource.is_empty() && a.operation != Operation::Delete;
-    if !(claims || is_pod(a)) || a.old.is_some_and(meta::is_deleting) {
+    if !(claims || creates_or_resizes_pod(a)) || a.old.is_some_and(meta::is_deleting) {
         return Ok(());
     }
     for range in ranges(a, object).await? {
@@ -28,7 +28,7 @@ pub async fn validate(a: &Attributes<'_>, object: &Value) -> Result<(), ApiError
 
 /// Sets the requests and limits that containers omit. Returns whether the pod changed.
 pub async fn apply_defaults(a: &Attributes<'_>, object: &mut Value) -> Result<bool, ApiError> {
-    let ranges = if is_pod(a) { ranges(a, object).await? } else { Vec::new() };
+    let ranges = if creates_or_resizes_pod(a) { ranges(a, object).await? } else { Vec::new() };
     if ranges.is_empty() {
         return Ok(false);
     }
@@ -41,7 +41,7 @@ pub async fn apply_defaults(a: &Attributes<'_>, object: &mut Value) -> Result<bo
 }
 
 /// Returns whether this creates or resizes a pod. Its resources cannot change otherwise.
-fn is_pod(a: &Attributes<'_>) -> bool {
+fn creates_or_resizes_pod(a: &Attributes<'_>) -> bool {
     let resized = a.operation == Operation::Update && a.subresource == "resize";
     a.is(Operation::Create, "pods") || (resized && a.kind.is("", "pods"))
 }

@@ -11,7 +11,7 @@ use super::{node_restriction, service_account};
 use crate::operation::Operation;
 use crate::plugin::Attributes;
 
-const ENFORCE: &str = "kubernetes.io/enforce-mountable-secrets";
+const ENFORCE_ANNOTATION: &str = "kubernetes.io/enforce-mountable-secrets";
 
 pub async fn validate(a: &Attributes<'_>, pod: &Value) -> Result<(), ApiError> {
     let is_new = a.is(Operation::Create, "pods");
@@ -20,7 +20,7 @@ pub async fn validate(a: &Attributes<'_>, pod: &Value) -> Result<(), ApiError> {
     }
     let (spec, refuse) = (&pod["spec"], |why: &str| Err(a.forbidden(meta::name(pod), why)));
     if is_new && meta::annotation(pod, node_restriction::MIRROR).is_some() {
-        return match node_restriction::referenced(spec) {
+        return match node_restriction::referenced_api_kind(spec) {
             Some("a service account") => refuse("a mirror pod may not reference service accounts"),
             Some("secrets") => refuse("a mirror pod may not reference secrets"),
             _ => Ok(()),
@@ -28,9 +28,9 @@ pub async fn validate(a: &Attributes<'_>, pod: &Value) -> Result<(), ApiError> {
     }
     let name = spec["serviceAccountName"].as_str().unwrap_or_default();
     let account = a.listers.cached("serviceaccounts").find(&format!("{}/{name}", meta::namespace(pod)))?;
-    let account = account.ok_or_else(|| service_account::missing(a, pod, name))?;
-    let account = if account.body_contains(ENFORCE) { account.value() } else { Value::Null };
-    if meta::annotation(&account, ENFORCE).and_then(gosyntax::boolean) != Some(true) {
+    let account = account.ok_or_else(|| service_account::not_found_error(a, pod, name))?;
+    let account = if account.body_contains(ENFORCE_ANNOTATION) { account.value() } else { Value::Null };
+    if meta::annotation(&account, ENFORCE_ANNOTATION).and_then(gosyntax::boolean) != Some(true) {
         return Ok(());
     }
     // An update here can only add ephemeral containers.

@@ -33,13 +33,13 @@ pub async fn check(a: &Attributes<'_>, request: &Value, node: &str) -> Result<()
     let key = format!("{namespace}/{}", field("podName"));
     let subject = format!("PodCertificateRequest for pod {key:?}");
 
-    let (given, actual) = (field("nodeUID"), cached(a, "minions", "node", node).await?);
+    let (given, actual) = (field("nodeUID"), get_cached_object(a, "minions", "node", node).await?);
     if given != meta::uid(&actual) {
         let why = format!("names node UID {given:?}, inconsistent with the running node ({:?})", meta::uid(&actual));
         return Err(plain_error(format!("{subject} {why}")));
     }
 
-    let (given, pod) = (field("podUID"), cached(a, "pods", "pod", &key).await?);
+    let (given, pod) = (field("podUID"), get_cached_object(a, "pods", "pod", &key).await?);
     if given != meta::uid(&pod) {
         // Unlike upstream's, this message omits the actual UID, because the pod may be another node's.
         return Err(plain_error(format!("{subject} contains pod UID ({given:?}) which differs from running pod")));
@@ -58,7 +58,7 @@ pub async fn check(a: &Attributes<'_>, request: &Value, node: &str) -> Result<()
         ));
     }
     let given = field("serviceAccountUID");
-    let actual = cached(a, "serviceaccounts", "service account", &format!("{namespace}/{account}")).await?;
+    let actual = get_cached_object(a, "serviceaccounts", "service account", &format!("{namespace}/{account}")).await?;
     if given != meta::uid(&actual) {
         return Err(plain_error(format!(
             "{subject} names service account UID {given:?}, which differs from the running service account ({:?})",
@@ -71,18 +71,18 @@ pub async fn check(a: &Attributes<'_>, request: &Value, node: &str) -> Result<()
         let asked = authz::Attributes::resource(VERB, GROUP, &signer.replace('/', ":"), namespace, account);
         a.authorizer.decide(a.writer.user, &asked.in_version(&a.kind.row.version)).allowed
     };
-    if a.kind.features.version() < Version::V1_37 || mounts(&pod, signer) || is_granted() {
+    if a.kind.features.version() < Version::V1_37 || mounts_signer(&pod, signer) || is_granted() {
         return Ok(());
     }
     refuse(format!("pod {key:?} does not mount a podCertificate projected volume for signer {signer:?}"))
 }
 
-fn mounts(pod: &Value, signer: &str) -> bool {
+fn mounts_signer(pod: &Value, signer: &str) -> bool {
     let mut sources = items(&pod["spec"]["volumes"]).flat_map(|volume| items(&volume["projected"]["sources"]));
     sources.any(|source| source["podCertificate"]["signerName"] == signer)
 }
 
-async fn cached(a: &Attributes<'_>, storage_path: &str, noun: &str, key: &str) -> Result<Value, ApiError> {
+async fn get_cached_object(a: &Attributes<'_>, storage_path: &str, noun: &str, key: &str) -> Result<Value, ApiError> {
     let cache = a.listers.cached(storage_path);
     a.listers.caches().wait_for_own_writes(cache).await?;
     let missing =

@@ -59,7 +59,7 @@ pub async fn check(a: &Attributes<'_>, object: &Value) -> Result<(), ApiError> {
         }
         ("", "persistentvolumeclaims", "status") => check_claim(a, object, node),
         ("", "persistentvolumeclaims", _) => Err(a.forbidden(meta::name(object), "may only update PVC status")),
-        ("certificates.k8s.io", "certificatesigningrequests", "") if a.old.is_none() => check_request(a, object),
+        ("certificates.k8s.io", "certificatesigningrequests", "") if a.old.is_none() => check_csr(a, object),
         ("certificates.k8s.io", "podcertificaterequests", _) => {
             Box::pin(node_certificate::check(a, object, node)).await
         }
@@ -126,7 +126,7 @@ fn is_restricted(label: &str) -> bool {
 fn check_pod(a: &Attributes<'_>, object: &Value, node: &str) -> Result<(), ApiError> {
     match a.operation {
         Operation::Create => check_mirror(a, object, node),
-        Operation::Delete => check_bound(a, object, node),
+        Operation::Delete => check_pod_on_node(a, object, node),
         Operation::Update | Operation::Connect => {
             let why = format!("unexpected operation \"UPDATE\", node {node:?} can only create and delete mirror pods");
             Err(a.forbidden(meta::name(object), &why))
@@ -141,7 +141,7 @@ fn check_mirror(a: &Attributes<'_>, object: &Value, node: &str) -> Result<(), Ap
         let why = format!("pod does not have {MIRROR:?} annotation, node {node:?} can only create mirror pods");
         return Err(a.forbidden(name, &why));
     }
-    check_bound(a, object, node)?;
+    check_pod_on_node(a, object, node)?;
     let refuse = |why: &str| Err(a.forbidden(name, &format!("node {node:?} {why}")));
     let owners = object["metadata"]["ownerReferences"].as_array().map(Vec::as_slice).unwrap_or_default();
     let [owner] = owners else {
@@ -162,14 +162,14 @@ fn check_mirror(a: &Attributes<'_>, object: &Value, node: &str) -> Result<(), Ap
     if owner["blockOwnerDeletion"] == true {
         return refuse("must not set blockOwnerDeletion on an owner reference");
     }
-    match referenced(&object["spec"]) {
+    match referenced_api_kind(&object["spec"]) {
         Some(what) => refuse(&format!("can not create pods that reference {what}")),
         None => Ok(()),
     }
 }
 
 /// Returns a kind of API object that the pod refers to, if any.
-pub fn referenced(spec: &Value) -> Option<&'static str> {
+pub fn referenced_api_kind(spec: &Value) -> Option<&'static str> {
     let all = |field: &'static str| spec[field].as_array().into_iter().flatten();
     let containers = || ["initContainers", "containers", "ephemeralContainers"].into_iter().flat_map(all);
     let part = |container: &'_ Value, field: &str| container[field].as_array().cloned().unwrap_or_default();
@@ -212,7 +212,7 @@ pub fn referenced(spec: &Value) -> Option<&'static str> {
 }
 
 fn check_status(a: &Attributes<'_>, object: &Value, node: &str) -> Result<(), ApiError> {
-    check_bound(a, object, node)?;
+    check_pod_on_node(a, object, node)?;
     let kept = [
         ("metadata", "labels", "labels through pod status"),
         ("status", "resourceClaimStatuses", "resource claim statuses"),
@@ -238,17 +238,17 @@ fn check_claim(a: &Attributes<'_>, object: &Value, node: &str) -> Result<(), Api
     Err(a.forbidden(meta::name(object), &why))
 }
 
-fn check_request(a: &Attributes<'_>, request: &Value) -> Result<(), ApiError> {
+fn check_csr(a: &Attributes<'_>, request: &Value) -> Result<(), ApiError> {
     let user = a.writer.user.name.as_str();
     let is_own =
-        certificates::subject_is(a, request, |of| of.iter_common_name().map(|name| name.as_str()).eq([Ok(user)]))?;
+        certificates::subject_matches(a, request, |of| of.iter_common_name().map(|name| name.as_str()).eq([Ok(user)]))?;
     if is_own || SIGNERS.iter().all(|signer| request["spec"]["signerName"] != *signer) {
         return Ok(());
     }
     Err(a.forbidden(meta::name(request), &format!("can only create a node CSR with CN={user}")))
 }
 
-fn check_bound(a: &Attributes<'_>, object: &Value, node: &str) -> Result<(), ApiError> {
+fn check_pod_on_node(a: &Attributes<'_>, object: &Value, node: &str) -> Result<(), ApiError> {
     let pod = a.old.unwrap_or(object);
     let bound = pod.pointer("/spec/nodeName").and_then(Value::as_str).unwrap_or_default();
     if bound == node {
@@ -299,7 +299,7 @@ mod tests {
 
     #[test]
     fn mirror_pod_references_are_found() {
-        let check = |spec: Value, expected: Option<&str>| assert_eq!(referenced(&spec), expected, "{spec}");
+        let check = |spec: Value, expected: Option<&str>| assert_eq!(referenced_api_kind(&spec), expected, "{spec}");
         check(json!({"containers": [{"env": [{"name": "a", "value": "b"}]}], "volumes": [{"hostPath": {}}]}), None);
         check(json!({"containers": [{"envFrom": [{"secretRef": {"name": "a"}}]}]}), Some("secrets"));
         check(json!({"initContainers": [{"env": [{"valueFrom": {"configMapKeyRef": {}}}]}]}), Some("configmaps"));

@@ -34,8 +34,8 @@ pub async fn validate(
         let delete = authz::Attributes::resource("delete", &row.group, &row.plural, namespace, name);
         require(&row.version, a.subresource, delete, "cannot set an ownerRef on a resource you can't delete")?;
     }
-    let blocked: HashSet<_> = blocking(old).map(identity).collect();
-    let added = Vec::from_iter(blocking(object).filter(|owner| !blocked.contains(&identity(owner))));
+    let blocked: HashSet<_> = blocking_owners(old).map(owner_uid).collect();
+    let added = Vec::from_iter(blocking_owners(object).filter(|owner| !blocked.contains(&owner_uid(owner))));
     // A user who may finalize anything can also name an owner whose kind is not served yet.
     let anything = authz::Attributes::resource("update", "*", "*", "", "*");
     if added.is_empty() || require("*", "finalizers", anything, "").is_ok() {
@@ -65,10 +65,10 @@ fn owners(object: &Value) -> impl Iterator<Item = &Value> {
     items(&object["metadata"]["ownerReferences"])
 }
 
-fn blocking(object: &Value) -> impl Iterator<Item = &Value> {
+fn blocking_owners(object: &Value) -> impl Iterator<Item = &Value> {
     owners(object).filter(|owner| owner["blockOwnerDeletion"] == true)
 }
 
-fn identity(owner: &Value) -> Option<&str> {
+fn owner_uid(owner: &Value) -> Option<&str> {
     owner["uid"].as_str()
 }

@@ -27,7 +27,7 @@ pub async fn validate(a: &Attributes<'_>, group: &Value) -> Result<(), ApiError>
     let [name, template] =
         ["workloadName", "podGroupTemplateName"].map(|of| reference[of].as_str().unwrap_or_default());
     // The Workload may just have been created through another server.
-    a.listers.caches().fresh().await?;
+    a.listers.caches().wait_until_fresh().await?;
     let key = format!("{}/{name}", meta::namespace(group));
     let why = match a.listers.caches().get("workloads").and_then(|all| all.get(&key)).map(|found| found.value()) {
         None => format!("Workload {name:?} not found"),

@@ -5,7 +5,7 @@ use api::{ApiError, meta};
 use k8s_openapi::api::core::v1::{Node, Pod};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::StatusCause;
 use registry::amounts::Amounts;
-use registry::pod_amounts::{self, Count};
+use registry::pod_amounts::{self, CountingMode};
 use serde_json::Value;
 
 use crate::plugin::Attributes;
@@ -34,7 +34,7 @@ fn unsupported_os(node: &Node) -> Option<String> {
 
 /// Describes the resources that the node lacks even when empty. Other pods are ignored, because they may terminate.
 fn insufficient_resources(pod: &Pod, node: &Node) -> Option<String> {
-    let mut requests = pod_amounts::of(pod, Count::Asked).requests;
+    let mut requests = pod_amounts::pod_totals(pod, CountingMode::Asked).requests;
     requests.add(&Amounts::of(pod.spec.as_ref()?.overhead.as_ref()));
     let allocatable = Amounts::of(node.status.as_ref().and_then(|status| status.allocatable.as_ref()));
     let short = |name: &str, unit: fn(&Quantity) -> i64| {

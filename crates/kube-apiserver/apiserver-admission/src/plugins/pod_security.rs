@@ -47,18 +47,18 @@ pub async fn validate(a: &Attributes<'_>, object: &Value) -> Result<(), ApiError
 /// Returns the policy of the object's namespace, or `None` if the pod is exempt.
 fn policy(a: &Attributes<'_>, object: &Value, pod: &Value) -> Option<Policy> {
     let (settings, name) = (&a.flags.settings.pod_security, meta::namespace(object));
-    if let Some(why) = settings.exempts(name, &a.writer.user.name, pod["spec"]["runtimeClassName"].as_str()) {
+    if let Some(why) = settings.exemption_reason(name, &a.writer.user.name, pod["spec"]["runtimeClassName"].as_str()) {
         annotate_audit(a, "exempt", || why.to_owned());
         a.pod_security_metrics.exempted(metric_labels(a));
         return None;
     }
     let namespace = a.listers.cached("namespaces").get(name);
-    Some(settings.defaults.under(|key| namespace.as_deref().and_then(|n: &Entry| n.label(key))).0)
+    Some(settings.defaults.with_namespace_labels(|key| namespace.as_deref().and_then(|n: &Entry| n.label(key))).0)
 }
 
 /// Returns the standard to check. Messages and metrics show the one that the namespace names.
-fn effective(a: &Attributes<'_>, standard: Standard) -> Standard {
-    standard.at(a.listers.builtin().features.version())
+fn effective_standard(a: &Attributes<'_>, standard: Standard) -> Standard {
+    standard.for_server_version(a.listers.builtin().features.version())
 }
 
 fn metric_labels(a: &Attributes<'_>) -> [&'static str; 3] {
@@ -79,7 +79,7 @@ fn check_pod(a: &Attributes<'_>, pod: &Value) -> Result<(), ApiError> {
     let Some(policy) = policy(a, pod, pod) else { return Ok(()) };
     annotate_audit(a, "enforce-policy", || policy.enforce.to_string());
     let lazy = &mut LazyPod::new(pod);
-    let found = lazy.findings(effective(a, policy.enforce))?;
+    let found = lazy.violations(effective_standard(a, policy.enforce))?;
     a.pod_security_metrics.evaluated(metric_labels(a), "enforce", policy.enforce, found.is_empty());
     if found.is_empty() {
         return audit_and_warn(a, policy, lazy);
@@ -91,7 +91,7 @@ fn check_pod(a: &Attributes<'_>, pod: &Value) -> Result<(), ApiError> {
 /// Reports violations of the audit and warn modes.
 fn audit_and_warn(a: &Attributes<'_>, policy: Policy, pod: &mut LazyPod<'_>) -> Result<(), ApiError> {
     let mut words = |mode: &'static str, standard: Standard| {
-        let found = pod.findings(effective(a, standard))?;
+        let found = pod.violations(effective_standard(a, standard))?;
         if found.is_empty() {
             return Ok(None);
         }
@@ -115,7 +115,7 @@ impl<'a> LazyPod<'a> {
     }
 
     /// Describes the violations of a standard. The text is empty if there are none.
-    fn findings(&mut self, standard: Standard) -> Result<String, ApiError> {
+    fn violations(&mut self, standard: Standard) -> Result<String, ApiError> {
         if standard.level == Level::Privileged || !self.tree["spec"].is_object() {
             return Ok(String::new());
         }
@@ -148,7 +148,7 @@ fn changes_pod(a: &Attributes<'_>, pod: &Value) -> bool {
 /// level.
 fn check_namespace(a: &Attributes<'_>, namespace: &Value) -> Result<(), ApiError> {
     let settings = &a.flags.settings.pod_security;
-    let read = |namespace: &Value| settings.defaults.under(|key| meta::label(namespace, key));
+    let read = |namespace: &Value| settings.defaults.with_namespace_labels(|key| meta::label(namespace, key));
     let ((policy, errors), before, name) = (read(namespace), a.old.map(read), meta::name(namespace));
     if !errors.is_empty() && before.as_ref().is_none_or(|(_, before)| *before != errors) {
         return Err(ApiError::invalid("", "Namespace", name, &errors));
@@ -157,7 +157,7 @@ fn check_namespace(a: &Attributes<'_>, namespace: &Value) -> Result<(), ApiError
     let is_stricter = before.is_some_and(|(Policy { enforce: before, .. }, _)| {
         enforce.level != Level::Privileged && (enforce.level > before.level || enforce.version != before.version)
     });
-    let is_exempt = settings.exempts(name, "", None).is_some();
+    let is_exempt = settings.exemption_reason(name, "", None).is_some();
     if is_exempt && (is_stricter || a.old.is_none()) && policy != settings.defaults {
         warn_of_exemption(a, namespace, policy);
     } else if !is_exempt && is_stricter {
@@ -187,7 +187,7 @@ fn warn_of_pods(a: &Attributes<'_>, namespace: &str, enforce: Standard) {
     let settings = &a.flags.settings.pod_security;
     let counts = |pod: &Pod| {
         let class = pod.spec.as_ref().and_then(|spec| spec.runtime_class_name.as_deref());
-        settings.exempts(namespace, "", class).is_none()
+        settings.exemption_reason(namespace, "", class).is_none()
     };
     let entries = a.listers.cached("pods").in_namespace(namespace);
     let unchecked =

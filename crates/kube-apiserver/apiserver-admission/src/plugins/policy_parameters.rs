@@ -30,7 +30,7 @@ pub fn validate(a: &Attributes<'_>, object: &Value) -> Result<(), ApiError> {
         let kind = policy.and_then(|policy| policy["spec"].get("paramKind").cloned());
         // A policy that is missing or has no `paramKind` may get any kind later, so require access to all kinds.
         let kind = kind.unwrap_or_else(|| json!({"apiVersion": "*/*", "kind": ALL}));
-        ("paramRef", kind, of_reference(&object["spec"]["paramRef"]))
+        ("paramRef", kind, param_ref_access(&object["spec"]["paramRef"]))
     };
     if object["spec"][field].is_null() || may_read(a, &kind, asked) {
         return Ok(());
@@ -45,7 +45,7 @@ pub fn validate(a: &Attributes<'_>, object: &Value) -> Result<(), ApiError> {
 }
 
 /// Returns the verb, namespace and name that a `paramRef` reads. An empty namespace means all of them.
-fn of_reference(reference: &Value) -> [&str; 3] {
+fn param_ref_access(reference: &Value) -> [&str; 3] {
     let verb = if reference["selector"].is_null() { "get" } else { "list" };
     [verb, text(&reference["namespace"]), text(&reference["name"])]
 }
@@ -67,8 +67,8 @@ mod tests {
 
     #[test]
     fn a_param_ref_maps_to_a_verb_and_name() {
-        assert_eq!(of_reference(&json!({"name": "a", "namespace": "n"})), ["get", "n", "a"]);
-        assert_eq!(of_reference(&json!({"name": "a"})), ["get", "", "a"]);
-        assert_eq!(of_reference(&json!({"selector": {}})), ["list", "", ""]);
+        assert_eq!(param_ref_access(&json!({"name": "a", "namespace": "n"})), ["get", "n", "a"]);
+        assert_eq!(param_ref_access(&json!({"name": "a"})), ["get", "", "a"]);
+        assert_eq!(param_ref_access(&json!({"selector": {}})), ["list", "", ""]);
     }
 }

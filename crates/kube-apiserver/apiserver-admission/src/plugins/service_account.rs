@@ -29,11 +29,11 @@ pub async fn admit(a: &Attributes<'_>, pod: &mut Value) -> Result<(), ApiError> 
     }
     let given = pod["spec"].get("serviceAccountName").and_then(Value::as_str).unwrap_or_default();
     let name = if given.is_empty() { DEFAULT.to_owned() } else { given.to_owned() };
-    let account = find(a, pod, &name).await?;
+    let account = find_service_account(a, pod, &name).await?;
     pod["spec"]["serviceAccountName"] = name.as_str().into();
     pod["spec"]["serviceAccount"] = name.as_str().into();
     if automounts(pod, &account) {
-        mount(pod, rand::random());
+        mount_token(pod, rand::random());
     }
     let has_secrets = pod["spec"].get("imagePullSecrets").and_then(Value::as_array).is_some_and(|s| !s.is_empty());
     if let (false, Some(secrets)) = (has_secrets, account.get("imagePullSecrets").filter(|s| !s.is_null())) {
@@ -42,36 +42,36 @@ pub async fn admit(a: &Attributes<'_>, pod: &mut Value) -> Result<(), ApiError> 
     Ok(())
 }
 
-async fn find(a: &Attributes<'_>, pod: &Value, name: &str) -> Result<Value, ApiError> {
+async fn find_service_account(a: &Attributes<'_>, pod: &Value, name: &str) -> Result<Value, ApiError> {
     let namespace = meta::namespace(pod);
     let key = format!("{namespace}/{name}");
     let cache = a.listers.cached("serviceaccounts");
     a.listers.caches().wait_for_own_writes(cache).await?;
     if let Some(found) = cache.get(&key) {
-        return Ok(settings(&found));
+        return Ok(inherited_settings(&found));
     }
-    a.listers.caches().fresh().await?;
+    a.listers.caches().wait_until_fresh().await?;
     let mut changed = cache.subscribe();
     let wait = if name == DEFAULT { DEFAULT_WAIT } else { Duration::ZERO };
     let deadline = tokio::time::Instant::now() + wait;
     loop {
         if let Some(found) = cache.get(&key) {
-            return Ok(settings(&found));
+            return Ok(inherited_settings(&found));
         }
         if !matches!(tokio::time::timeout_at(deadline, changed.changed()).await, Ok(Ok(()))) {
-            return Err(missing(a, pod, name));
+            return Err(not_found_error(a, pod, name));
         }
     }
 }
 
 /// Decodes a ServiceAccount, or returns null if it sets neither field that pods inherit.
-fn settings(account: &Entry) -> Value {
+fn inherited_settings(account: &Entry) -> Value {
     let has_settings =
         account.body_contains("automountServiceAccountToken") || account.body_contains("imagePullSecrets");
     if has_settings { account.value() } else { Value::Null }
 }
 
-pub fn missing(a: &Attributes<'_>, pod: &Value, name: &str) -> ApiError {
+pub fn not_found_error(a: &Attributes<'_>, pod: &Value, name: &str) -> ApiError {
     let namespace = meta::namespace(pod);
     let why = format!("error looking up service account {namespace}/{name}: serviceaccount {name:?} not found");
     a.forbidden(meta::name_or_prefix(pod), &why)
@@ -85,7 +85,7 @@ fn automounts(pod: &Value, account: &Value) -> bool {
 }
 
 /// Adds the volume, and a mount of it to every container that has none at that path.
-fn mount(pod: &mut Value, seed: u64) {
+fn mount_token(pod: &mut Value, seed: u64) {
     let volume = existing_volume(pod).unwrap_or_else(|| names::generate("kube-api-access-", seed));
     let mut used = false;
     for list in ["initContainers", "containers"] {
@@ -137,13 +137,13 @@ mod tests {
     fn a_token_is_mounted_where_there_is_none() {
         let own = json!([{"name": "own", "mountPath": MOUNT_PATH}]);
         let mut pod = json!({"spec": {"containers": [{"name": "a"}, {"name": "b", "volumeMounts": own}]}});
-        mount(&mut pod, 1);
+        mount_token(&mut pod, 1);
         let volume = pod["spec"]["volumes"][0]["name"].as_str().expect("a volume").to_owned();
         assert!(volume.starts_with("kube-api-access-") && volume.len() == "kube-api-access-".len() + 5, "{volume}");
         assert_eq!(pod["spec"]["containers"][0]["volumeMounts"][0]["name"], volume);
         assert_eq!(pod["spec"]["containers"][1]["volumeMounts"], own);
         let once = pod.clone();
-        mount(&mut pod, 2);
+        mount_token(&mut pod, 2);
         assert_eq!(pod, once);
     }
 

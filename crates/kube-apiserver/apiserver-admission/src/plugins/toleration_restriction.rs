@@ -15,7 +15,7 @@ use crate::plugin::Attributes;
 const DEFAULTS: &str = "scheduler.alpha.kubernetes.io/defaultTolerations";
 const ALLOWED: &str = "scheduler.alpha.kubernetes.io/tolerationsWhitelist";
 /// The number of tolerations is limited, because merging compares every pair of them.
-const MAX_MERGED: usize = 2000;
+const MAX_MERGED_TOLERATIONS: usize = 2000;
 
 /// Adds the default tolerations to a new pod, and one for memory pressure unless the pod is BestEffort.
 pub async fn admit(a: &Attributes<'_>, pod: &mut Value) -> Result<(), ApiError> {
@@ -40,9 +40,9 @@ fn add(pod: &mut Value, mut added: Vec<Toleration>) -> Result<(), ApiError> {
     }
     if !added.is_empty() {
         let all = Vec::from_iter(spec.tolerations.into_iter().flatten().chain(added).map(normalized));
-        if all.len() > MAX_MERGED {
+        if all.len() > MAX_MERGED_TOLERATIONS {
             return Err(ApiError::bad_request(format!(
-                "PodTolerationRestriction allows at most {MAX_MERGED} tolerations"
+                "PodTolerationRestriction allows at most {MAX_MERGED_TOLERATIONS} tolerations"
             )));
         }
         pod["spec"]["tolerations"] = json!(without_redundant(&all));

@@ -129,7 +129,7 @@ impl Shard {
 impl Charge {
     /// Merges charges to release them in one write. Released separately, only the first would still find the quota at
     /// its revision.
-    fn join(&mut self, other: Self) {
+    fn merge(&mut self, other: Self) {
         for (quota, added) in other.0 {
             match self.0.iter_mut().find(|(own, _)| Arc::ptr_eq(own, &quota)) {
                 Some((_, sum)) => sum.add(&added),
@@ -183,7 +183,7 @@ struct ChargeRequest {
 }
 
 impl ChargeRequest {
-    fn part(&self, of: usize) -> Option<&Amounts> {
+    fn usage_for_quota(&self, of: usize) -> Option<&Amounts> {
         self.verdict.as_ref().ok().map(|parts| &parts[of]).filter(|part| !part.is_empty())
     }
 }
@@ -193,7 +193,7 @@ async fn process_batch(api: &dyn QuotaStorage, namespace: &str, pending: Vec<Pen
     if pending.is_empty() {
         return;
     }
-    let (mut quotas, verdicts) = match evaluate_confirmed(api, namespace, &pending).await {
+    let (mut quotas, verdicts) = match evaluate_confirming_denials(api, namespace, &pending).await {
         Ok(evaluate_confirmed) => evaluate_confirmed,
         Err(error) => (Vec::new(), pending.iter().map(|_| Err(ChargeError::Failed(error.clone()))).collect()),
     };
@@ -201,7 +201,7 @@ async fn process_batch(api: &dyn QuotaStorage, namespace: &str, pending: Vec<Pen
     let mut requests: Vec<ChargeRequest> =
         requests.map(|(pending, verdict)| ChargeRequest { pending, verdict, written: Vec::new() }).collect();
     for (at, quota) in quotas.iter_mut().enumerate() {
-        write_one(api, quota, at, &mut requests).await;
+        write_quota_usage(api, quota, at, &mut requests).await;
     }
     let mut unused = Charge::default();
     for case in requests {
@@ -209,11 +209,11 @@ async fn process_batch(api: &dyn QuotaStorage, namespace: &str, pending: Vec<Pen
         match case.verdict {
             // The request may have been cancelled, which leaves its charge unused.
             Ok(_) => {
-                case.pending.reply.send(Ok(charge)).err().and_then(Result::ok).into_iter().for_each(|c| unused.join(c))
+                case.pending.reply.send(Ok(charge)).err().and_then(Result::ok).into_iter().for_each(|c| unused.merge(c))
             }
             Err(why) => {
                 // One quota may have been charged before another one refused.
-                unused.join(charge);
+                unused.merge(charge);
                 let _ = case.pending.reply.send(Err(why));
             }
         }
@@ -224,7 +224,7 @@ async fn process_batch(api: &dyn QuotaStorage, namespace: &str, pending: Vec<Pen
 type Verdicts = Vec<Result<Vec<Amounts>, ChargeError>>;
 
 /// Evaluates a batch against the cached quotas. The cache may lag, so a denial is confirmed against the store.
-async fn evaluate_confirmed(
+async fn evaluate_confirming_denials(
     api: &dyn QuotaStorage,
     namespace: &str,
     pending: &[PendingCharge],
@@ -255,21 +255,21 @@ fn evaluate(quotas: &[Quota], pending: &[PendingCharge]) -> Verdicts {
         if pending.dry_run {
             return Ok(vec![Amounts::default(); parts.len()]);
         }
-        running.iter_mut().zip(&parts).for_each(|(quota, part)| quota::add(quota, part));
+        running.iter_mut().zip(&parts).for_each(|(quota, part)| quota::add_usage(quota, part));
         Ok(parts)
     };
     pending.iter().map(&mut one).collect()
 }
 
 /// Writes one quota for the whole batch. After a conflict, it keeps the requests that still fit.
-async fn write_one(api: &dyn QuotaStorage, quota: &mut Quota, at: usize, requests: &mut [ChargeRequest]) {
+async fn write_quota_usage(api: &dyn QuotaStorage, quota: &mut Quota, at: usize, requests: &mut [ChargeRequest]) {
     loop {
         let mut typed = quota.typed.clone();
-        let parts: Vec<&Amounts> = requests.iter().filter_map(|case| case.part(at)).collect();
+        let parts: Vec<&Amounts> = requests.iter().filter_map(|case| case.usage_for_quota(at)).collect();
         if parts.is_empty() {
             return;
         }
-        parts.into_iter().for_each(|part| quota::add(&mut typed, part));
+        parts.into_iter().for_each(|part| quota::add_usage(&mut typed, part));
         let swapped = api.update_quota(&quota.with_used(&typed), quota.revision).await;
         let newer = match swapped {
             Ok(Swapped::Done(bytes)) => Quota::read(&bytes).map(Ok),
@@ -280,7 +280,7 @@ async fn write_one(api: &dyn QuotaStorage, quota: &mut Quota, at: usize, request
             Ok(Ok(written)) => {
                 let written = Arc::new(written);
                 for case in requests.iter_mut() {
-                    let part = case.part(at).cloned();
+                    let part = case.usage_for_quota(at).cloned();
                     case.written.extend(part.map(|part| (written.clone(), part)));
                 }
                 return;
@@ -292,7 +292,7 @@ async fn write_one(api: &dyn QuotaStorage, quota: &mut Quota, at: usize, request
             // The quota has been deleted, so it no longer applies.
             Ok(Err(None)) => return,
             Err(error) => {
-                for case in requests.iter_mut().filter(|case| case.part(at).is_some()) {
+                for case in requests.iter_mut().filter(|case| case.usage_for_quota(at).is_some()) {
                     case.verdict = Err(ChargeError::Failed(error.clone()));
                 }
                 return;
@@ -310,7 +310,7 @@ fn reevaluate(quota: &ResourceQuota, at: usize, requests: &mut [ChargeRequest]) 
         }
         match quota::charge(&running, &case.pending.demand, case.pending.now) {
             Ok(part) => {
-                quota::add(&mut running, &part);
+                quota::add_usage(&mut running, &part);
                 parts[at] = part;
             }
             Err(why) => case.verdict = Err(ChargeError::Exceeded(why)),

@@ -34,7 +34,7 @@ impl Token<'_> {
         drop(caches.wait_for_own_writes(secrets).await);
         known()?;
         // The token may just have been revoked through another server.
-        caches.fresh().await.map_err(|error| Error::Refused(error.to_string()))?;
+        caches.wait_until_fresh().await.map_err(|error| Error::Refused(error.to_string()))?;
         known()
     }
 
@@ -51,7 +51,7 @@ impl Token<'_> {
             // Comparing digests keeps the timing from revealing the secret.
             && Sha256::digest(text("token-secret")) == Sha256::digest(self.secret)
             && text("usage-bootstrap-authentication") == "true"
-            && (end.is_empty() || api::meta::deadline(&end).is_some_and(|end| now < end))
+            && (end.is_empty() || api::meta::parse_deadline(&end).is_some_and(|end| now < end))
             && groups.iter().all(|group| group.strip_prefix(GROUP).is_some_and(|rest| rest.len() > 1 && rest.starts_with(':')));
         groups.push(GROUP.to_owned());
         groups.sort();

@@ -9,22 +9,22 @@ use apiserver_storage::cache::ResourceStore;
 use apiserver_storage::listers::Listers;
 use jiff::Timestamp;
 
-const FRESH_TIMEOUT: Duration = Duration::from_secs(3);
+const CACHE_SYNC_TIMEOUT: Duration = Duration::from_secs(3);
 
 fn leases(api: &dyn Listers) -> Arc<ResourceStore> {
     api.caches().resource(&api.cached("leases").kind)
 }
 
 /// Like [`expired_node_user`], but only if the Lease cache is current. It can lag even while other caches are current.
-pub async fn confirmed_node(api: &dyn Listers, user: &User, expired_at: u64) -> Option<User> {
+pub async fn confirmed_expired_user(api: &dyn Listers, user: &User, expired_at: u64) -> Option<User> {
     // A certificate that the cache already rejects causes no request to the store.
-    node(api, user, expired_at)?;
-    tokio::time::timeout(FRESH_TIMEOUT, leases(api).feed().fresh()).await.ok()?.ok()?;
-    node(api, user, expired_at)
+    expired_node_user(api, user, expired_at)?;
+    tokio::time::timeout(CACHE_SYNC_TIMEOUT, leases(api).feed().wait_until_fresh()).await.ok()?.ok()?;
+    expired_node_user(api, user, expired_at)
 }
 
 /// Returns the restricted user, or `None` unless this was the node's last certificate. `expired_at` is in Unix seconds.
-pub fn node(api: &dyn Listers, user: &User, expired_at: u64) -> Option<User> {
+pub fn expired_node_user(api: &dyn Listers, user: &User, expired_at: u64) -> Option<User> {
     let node = user.node_name()?;
     api.cached("minions").get(node)?;
     let lease = leases(api).cached("kube-node-lease", node)?.outline();

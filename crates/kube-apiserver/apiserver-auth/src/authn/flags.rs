@@ -16,7 +16,7 @@ use serde_json::{Value, json};
 use super::Authenticator;
 use super::jwks_metrics::JwksCollector;
 use super::service_account::Tokens;
-use super::structured::{FlagSettings, Structured};
+use super::structured::{FlagSettings, StructuredConfig};
 use super::token_file::TokenFile;
 use super::webhook::Webhook;
 
@@ -90,8 +90,8 @@ impl Flags {
         let flags =
             FlagSettings { oidc: self.oidc()?, algorithms, anonymous: self.anonymous_auth, own_issuers, egress };
         let structured = match &self.authentication_config {
-            Some(path) => Reloadable::file(path, metrics, Structured::reader(flags))?,
-            None => Reloadable::fixed(Structured::of_flags(&flags)?),
+            Some(path) => Reloadable::file(path, metrics, StructuredConfig::file_reader(flags))?,
+            None => Reloadable::fixed(StructuredConfig::of_flags(&flags)?),
         };
         let structured = Arc::new(structured);
         metrics.register(|all| all.register_collector(Box::new(JwksCollector(Arc::downgrade(&structured)))));

@@ -9,7 +9,7 @@ use anyhow::{Context as _, bail, ensure};
 use apiserver_model::egress::{Dialer, Egress, Network};
 use apiserver_model::metrics::sha256;
 use apiserver_model::user::User;
-use apiserver_model::webhook::Remote;
+use apiserver_model::webhook::RemoteClient;
 use arc_swap::ArcSwap;
 use base64::Engine as _;
 use jiff::Timestamp;
@@ -67,11 +67,11 @@ pub struct Issuer {
 struct KeySource {
     issuer: String,
     discovery: String,
-    remote: Remote,
+    remote: RemoteClient,
     keys: ArcSwap<Keys>,
     /// When the keys were last requested.
     last_requested: Arc<tokio::sync::Mutex<Option<Instant>>>,
-    last_fetches: Mutex<LastFetches>,
+    last_fetches: Mutex<LastKeyFetches>,
     /// The CA and the egress selector.
     route: (String, Option<String>),
     /// Whether these settings were in the initial configuration, or have worked since.
@@ -84,7 +84,7 @@ pub struct KeySources(Mutex<Vec<Weak<KeySource>>>);
 
 impl KeySources {
     /// Lets unchanged issuers keep their keys, so that an outage of one neither blocks a reload nor locks its users out.
-    pub fn reuse(&self, issuers: &[Issuer], is_initial: bool) {
+    pub fn reuse_unchanged(&self, issuers: &[Issuer], is_initial: bool) {
         let mut all = self.0.lock();
         all.retain(|source| source.strong_count() > 0);
         for Issuer { source: new, .. } in issuers {
@@ -104,7 +104,7 @@ impl KeySources {
 }
 
 #[derive(Clone, Default)]
-pub struct LastFetches {
+pub struct LastKeyFetches {
     /// The time of the last success, and the hash of that key set.
     pub success: Option<(Timestamp, String)>,
     pub failure: Option<Timestamp>,
@@ -157,7 +157,7 @@ impl Issuer {
         let dialer =
             dialer(egress_selector_type.as_deref().unwrap_or_default(), egress).context("issuer.egressSelectorType")?;
         let remote =
-            Remote::with_cas(&certificate_authority, TIMEOUT, &dialer).context("issuer.certificateAuthority")?;
+            RemoteClient::with_cas(&certificate_authority, TIMEOUT, &dialer).context("issuer.certificateAuthority")?;
         let source = KeySource {
             issuer: url.clone(),
             discovery,
@@ -177,7 +177,7 @@ impl Issuer {
         })
     }
 
-    pub fn last_fetches(&self) -> LastFetches {
+    pub fn last_fetches(&self) -> LastKeyFetches {
         self.source.last_fetches.lock().clone()
     }
 
@@ -254,7 +254,7 @@ fn dialer(selector: &str, egress: &Egress) -> anyhow::Result<Dialer> {
         "cluster" => Network::Cluster,
         _ => bail!("must be controlplane or cluster"),
     };
-    egress.configured(network).with_context(|| format!("{selector} is not in --egress-selector-config-file"))
+    egress.configured_dialer(network).with_context(|| format!("{selector} is not in --egress-selector-config-file"))
 }
 
 /// Returns whether the error is about the claims, which are checked only after the signature has been verified.
@@ -357,7 +357,7 @@ mod tests {
             });
             let issuer = Issuer::new(serde_json::from_value(given).expect("read"), &[], &[], &Egress::default());
             let issuer = issuer.expect("an issuer");
-            earlier.reuse(std::slice::from_ref(&issuer), is_initial);
+            earlier.reuse_unchanged(std::slice::from_ref(&issuer), is_initial);
             issuer
         };
         let [_initial, same, _waiting, changed] =

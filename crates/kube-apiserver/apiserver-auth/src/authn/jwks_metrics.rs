@@ -12,10 +12,10 @@ use prometheus_client::metrics::MetricType;
 use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::Gauge;
 
-use super::structured::Structured;
+use super::structured::StructuredConfig;
 
 #[derive(Debug)]
-pub struct JwksCollector(pub Weak<Reloadable<Structured>>);
+pub struct JwksCollector(pub Weak<Reloadable<StructuredConfig>>);
 
 impl Collector for JwksCollector {
     fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> std::fmt::Result {

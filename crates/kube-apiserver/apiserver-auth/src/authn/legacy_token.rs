@@ -24,12 +24,12 @@ const MAX_PENDING: usize = 4096;
 
 /// The namespaces and names of Secrets whose [`LAST_USED`] label is out of date.
 #[derive(Default)]
-pub struct Uses {
+pub struct PendingTokenUses {
     pending: Mutex<BTreeSet<(String, String)>>,
     added: Notify,
 }
 
-impl Uses {
+impl PendingTokenUses {
     pub(super) fn record(&self, claims: &Claims, secret: &Value, now: jiff::Timestamp) {
         let today = jiff::tz::Offset::UTC.to_datetime(now).date();
         let recorded = secret["metadata"]["labels"][LAST_USED].as_str().and_then(|date| date.parse().ok());

@@ -50,18 +50,18 @@ enum Source {
     Computed(Expression),
 }
 
-enum Check {
+enum ValidationRule {
     Equal { claim: String, value: String },
     Holds(Expression, String),
 }
 
 pub struct Mapping {
-    claim_rules: Vec<Check>,
+    claim_rules: Vec<ValidationRule>,
     name: Source,
     groups: Option<Source>,
     uid: Option<Source>,
     extra: Vec<(String, Source)>,
-    user_rules: Vec<Check>,
+    user_rules: Vec<ValidationRule>,
 }
 
 fn compile(text: &str, name: &'static str, wanted: ResultType) -> anyhow::Result<Expression> {
@@ -122,11 +122,11 @@ impl Source {
     fn value(&self, claims: &Value, variables: &Variables) -> Result<(Value, &str), String> {
         Ok(match self {
             Self::Claim { name, prefix } => (claims[name].clone(), prefix.as_str()),
-            Self::Computed(expression) => (expression.json(variables).map_err(|error| error.to_string())?, ""),
+            Self::Computed(expression) => (expression.evaluate_json(variables).map_err(|error| error.to_string())?, ""),
         })
     }
 
-    fn texts(&self, claims: &Value, variables: &Variables) -> Result<Vec<String>, String> {
+    fn string_values(&self, claims: &Value, variables: &Variables) -> Result<Vec<String>, String> {
         let (value, prefix) = self.value(claims, variables)?;
         let all: Vec<String> = match value {
             Value::Null => Vec::new(),
@@ -136,7 +136,7 @@ impl Source {
         Ok(all.into_iter().filter(|text| !text.is_empty()).map(|text| format!("{prefix}{text}")).collect())
     }
 
-    fn text(&self, what: &str, claims: &Value, variables: &Variables) -> Result<String, String> {
+    fn string_value(&self, what: &str, claims: &Value, variables: &Variables) -> Result<String, String> {
         match self.value(claims, variables)? {
             (Value::String(one), prefix) if !one.is_empty() || what == "uid" || matches!(self, Self::Claim { .. }) => {
                 Ok(format!("{prefix}{one}"))
@@ -146,7 +146,7 @@ impl Source {
     }
 }
 
-impl Check {
+impl ValidationRule {
     fn new(rule: Rule, name: &'static str) -> anyhow::Result<Self> {
         match (rule.claim, rule.expression) {
             (Some(claim), None) if name == CLAIMS => Ok(Self::Equal { claim, value: rule.required_value }),
@@ -159,7 +159,7 @@ impl Check {
         match self {
             Self::Equal { claim, value } if claims[claim] == **value => Ok(()),
             Self::Equal { claim, .. } => Err(format!("required claim {claim} value does not match")),
-            Self::Holds(rule, _) if rule.holds(variables).map_err(|error| error.to_string())? => Ok(()),
+            Self::Holds(rule, _) if rule.evaluate_bool(variables).map_err(|error| error.to_string())? => Ok(()),
             Self::Holds(rule, message) => Err(format!("validation expression '{}' failed: {message}", rule.text())),
         }
     }
@@ -168,7 +168,7 @@ impl Check {
 impl Mapping {
     pub fn new(claim_rules: Vec<Rule>, given: Claims, user_rules: Vec<Rule>) -> anyhow::Result<Self> {
         let checks = |rules: Vec<Rule>, name| {
-            rules.into_iter().map(|rule| Check::new(rule, name)).collect::<anyhow::Result<Vec<_>>>()
+            rules.into_iter().map(|rule| ValidationRule::new(rule, name)).collect::<anyhow::Result<Vec<_>>>()
         };
         check_email(&given, &claim_rules)?;
         let mut extra: Vec<(String, Source)> = Vec::new();
@@ -214,11 +214,13 @@ impl Mapping {
         if is_email && claims.get("email_verified").is_some_and(|verified| verified != true) {
             return Err("email not verified".to_owned());
         }
-        let mut user = User { name: self.name.text("username", claims, &variables)?, ..User::default() };
-        user.uid = self.uid.as_ref().map(|of| of.text("uid", claims, &variables)).transpose()?.unwrap_or_default();
-        user.groups = self.groups.as_ref().map(|of| of.texts(claims, &variables)).transpose()?.unwrap_or_default();
+        let mut user = User { name: self.name.string_value("username", claims, &variables)?, ..User::default() };
+        user.uid =
+            self.uid.as_ref().map(|of| of.string_value("uid", claims, &variables)).transpose()?.unwrap_or_default();
+        user.groups =
+            self.groups.as_ref().map(|of| of.string_values(claims, &variables)).transpose()?.unwrap_or_default();
         for (key, source) in &self.extra {
-            user.extra.insert(key.clone(), source.texts(claims, &variables)?);
+            user.extra.insert(key.clone(), source.string_values(claims, &variables)?);
         }
         if let Some(id) = claims["jti"].as_str() {
             user.extra.insert("authentication.kubernetes.io/credential-id".to_owned(), vec![format!("JTI={id}")]);

@@ -39,13 +39,13 @@ struct Condition {
     path: String,
 }
 
-pub struct Structured {
+pub struct StructuredConfig {
     pub issuers: Vec<Issuer>,
     anonymous: Anonymous,
 }
 
-impl Configuration for Structured {
-    const SUBJECT: &str = "authentication";
+impl Configuration for StructuredConfig {
+    const METRIC_NAME_PART: &str = "authentication";
 
     async fn check_dependencies(&self) -> Result<(), String> {
         futures::future::join_all(self.issuers.iter().map(Issuer::check)).await.into_iter().collect()
@@ -63,17 +63,17 @@ pub struct FlagSettings {
     pub egress: Egress,
 }
 
-impl Structured {
+impl StructuredConfig {
     /// Returns the function that reads the file. The anonymous settings are not reloaded, because a file that lost them
     /// would open the server to anonymous requests.
-    pub fn reader(flags: FlagSettings) -> impl Fn(&Path) -> anyhow::Result<Self> {
+    pub fn file_reader(flags: FlagSettings) -> impl Fn(&Path) -> anyhow::Result<Self> {
         let (first, earlier) = (OnceLock::new(), issuer::KeySources::default());
         move |path| {
             let all = Self::read(path, &flags)?;
             let is_initial = first.get().is_none();
             let is_same = *first.get_or_init(|| all.anonymous.clone()) == all.anonymous;
             ensure!(is_same, "anonymous: Forbidden: changed from initial configuration file");
-            earlier.reuse(&all.issuers, is_initial);
+            earlier.reuse_unchanged(&all.issuers, is_initial);
             Ok(all)
         }
     }

@@ -6,7 +6,7 @@ use std::time::Duration;
 use apiserver_model::egress::Dialer;
 use apiserver_model::object::strings;
 use apiserver_model::user::User;
-use apiserver_model::webhook::{Remote, ResponseCache};
+use apiserver_model::webhook::{RemoteClient, ResponseCache};
 use serde::Deserialize as _;
 use serde_json::json;
 
@@ -15,7 +15,7 @@ use super::service_account::{Authenticated, Error};
 const TIMEOUT: Duration = Duration::from_secs(30);
 
 pub struct Webhook {
-    remote: Remote,
+    remote: RemoteClient,
     version: String,
     ttl: Duration,
     responses: ResponseCache,
@@ -25,8 +25,8 @@ impl Webhook {
     pub fn new(kubeconfig: &Path, version: &str, ttl: Duration, dialer: &Dialer) -> anyhow::Result<Self> {
         let version = format!("authentication.k8s.io/{version}");
         Ok(Self {
-            remote: Remote::webhook(kubeconfig, TIMEOUT, dialer)?
-                .with_backoff(Remote::AUTH_BACKOFF)
+            remote: RemoteClient::webhook(kubeconfig, TIMEOUT, dialer)?
+                .with_backoff(RemoteClient::AUTH_BACKOFF)
                 .with_secret_bodies(),
             version,
             ttl,

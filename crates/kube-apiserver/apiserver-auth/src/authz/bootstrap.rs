@@ -26,7 +26,7 @@ pub struct Policy {
 }
 
 /// The role to which the following lines of the policy file add rules.
-enum Target {
+enum CurrentRole {
     None,
     Cluster,
     Namespaced,
@@ -41,64 +41,64 @@ pub fn policy(features: Features) -> Policy {
 
 fn parse(text: &str, features: Features) -> Policy {
     let mut policy = Policy::default();
-    let mut target = Target::None;
+    let mut target = CurrentRole::None;
     for line in text.lines().filter(|l| !l.trim().is_empty() && !l.starts_with('#')) {
         let (line, gate) = line.split_once(" if ").map_or((line, None), |(line, gate)| (line, Some(gate)));
         let is_on = |name| features.is_on(Gate::named(name).expect("the built-in policy is parsed by a test"));
         if !gate.is_none_or(is_on) {
-            target = if line.starts_with(' ') { target } else { Target::Skipped };
+            target = if line.starts_with(' ') { target } else { CurrentRole::Skipped };
             continue;
         }
         let words: Vec<&str> = line.split_whitespace().collect();
         if line.starts_with(' ') {
             let rules = match target {
-                Target::Cluster => policy.cluster_roles.last_mut().map(|r| &mut r.rules),
-                Target::Namespaced => policy.roles.last_mut().map(|r| &mut r.rules),
-                Target::None => None,
-                Target::Skipped => continue,
+                CurrentRole::Cluster => policy.cluster_roles.last_mut().map(|r| &mut r.rules),
+                CurrentRole::Namespaced => policy.roles.last_mut().map(|r| &mut r.rules),
+                CurrentRole::None => None,
+                CurrentRole::Skipped => continue,
             };
             rules.expect("a rule stands below a role").get_or_insert_default().push(rule(&words));
             continue;
         }
-        target = policy.item(&words);
+        target = policy.add_role_or_binding(&words);
     }
     policy
 }
 
 impl Policy {
-    fn item(&mut self, words: &[&str]) -> Target {
+    fn add_role_or_binding(&mut self, words: &[&str]) -> CurrentRole {
         match words {
             ["role", name, aggregates @ ..] => {
                 self.cluster_roles.push(cluster_role(name, aggregates));
-                Target::Cluster
+                CurrentRole::Cluster
             }
             ["aggregate", name, selector, aggregates @ ..] => {
                 let aggregation_rule =
                     AggregationRule { cluster_role_selectors: Some(vec![aggregation_selector(selector)]) };
                 let role = cluster_role(name, aggregates);
                 self.cluster_roles.push(ClusterRole { aggregation_rule: Some(aggregation_rule), ..role });
-                Target::None
+                CurrentRole::None
             }
             ["controller", name] => {
                 let role = format!("system:controller:{name}");
                 let account = format!("sa:kube-system/{name}");
                 self.cluster_roles.push(cluster_role(&role, &[]));
                 self.cluster_role_bindings.push(cluster_binding(&role, &role, &[&account]));
-                Target::Cluster
+                CurrentRole::Cluster
             }
             ["bind", role, subjects @ ..] => {
                 self.cluster_role_bindings.push(cluster_binding(role, role, subjects));
-                Target::None
+                CurrentRole::None
             }
             ["bindonce", name, role, subjects @ ..] => {
                 let mut binding = cluster_binding(name, role, subjects);
                 binding.metadata.annotations = Some([(AUTOUPDATE.to_owned(), "false".to_owned())].into());
                 self.cluster_role_bindings.push(binding);
-                Target::None
+                CurrentRole::None
             }
             ["nsrole", namespace, name] => {
                 self.roles.push(Role { metadata: metadata(name, Some(namespace)), rules: None });
-                Target::Namespaced
+                CurrentRole::Namespaced
             }
             ["nsbind", namespace, name, given @ ..] => {
                 self.role_bindings.push(RoleBinding {
@@ -106,7 +106,7 @@ impl Policy {
                     role_ref: role_ref("Role", name),
                     subjects: Some(subjects(given)),
                 });
-                Target::None
+                CurrentRole::None
             }
             other => unreachable!("the built-in policy is parsed by a test: {other:?}"),
         }

@@ -52,7 +52,7 @@ impl Chain {
 }
 
 impl Configuration for Chain {
-    const SUBJECT: &str = "authorization";
+    const METRIC_NAME_PART: &str = "authorization";
 }
 
 #[derive(Clone, Debug, Args)]
@@ -117,7 +117,7 @@ impl Flags {
     }
 
     /// Must be called inside a Tokio runtime.
-    pub(super) fn configured(
+    pub(super) fn build_chain(
         &self,
         metrics: &daemon::metrics::Metrics,
         dialer: Dialer,

@@ -66,7 +66,7 @@ pub fn check(
 }
 
 fn check_covered(user: &User, owned: &[PolicyRule], wanted: &[PolicyRule]) -> Result<(), String> {
-    let atoms = wanted.iter().map(rules::count_atoms).fold(0, usize::saturating_add);
+    let atoms = wanted.iter().map(rules::count_single_permissions).fold(0, usize::saturating_add);
     if atoms > MAX_COMPARED {
         return Err(format!("granting more than {MAX_COMPARED} permissions requires the verb escalate or bind"));
     }
@@ -96,7 +96,7 @@ fn check_covered(user: &User, owned: &[PolicyRule], wanted: &[PolicyRule]) -> Re
 /// Returns whether the user has all permissions. An aggregation rule needs that, because it can select any present or
 /// future role.
 fn has_all_permissions(authorizer: &Authorizer, user: &User) -> bool {
-    uncovered_rules(&authorizer.rules_for(user, ""), &rules::everything()).is_empty()
+    uncovered_rules(&authorizer.rules_for(user, ""), &rules::allow_all_rules()).is_empty()
 }
 
 /// Returns whether an update changes nothing that grants permissions. Owners and finalizers do not. Labels do, through

@@ -14,21 +14,21 @@ use serde::de::DeserializeOwned;
 const METRICS_READER: &str = "system:aggregated-metrics-reader";
 const BUILT_IN_METRICS_READER: &str = "coxswain:aggregated-metrics-reader";
 
-pub(crate) struct Sources {
+pub(crate) struct RbacCaches {
     pub roles: Arc<Cache>,
     pub cluster_roles: Arc<Cache>,
     pub role_bindings: Arc<Cache>,
     pub cluster_role_bindings: Arc<Cache>,
 }
 
-impl Sources {
+impl RbacCaches {
     pub fn versions(&self) -> [u64; 4] {
         [&self.roles, &self.cluster_roles, &self.role_bindings, &self.cluster_role_bindings].map(|c| c.revision())
     }
 }
 
 /// By name: a decoded object and the revision it was decoded at.
-type Decoded<T> = HashMap<Box<str>, (u64, Arc<T>)>;
+type DecodedByName<T> = HashMap<Box<str>, (u64, Arc<T>)>;
 
 /// The rules of a Role or a ClusterRole.
 #[derive(Deserialize)]
@@ -88,8 +88,8 @@ impl Grant {
 /// The roles and bindings of one namespace, or the cluster-scoped ones.
 #[derive(Debug, Default)]
 struct Scope {
-    roles: Decoded<Vec<PolicyRule>>,
-    bindings: Decoded<Grant>,
+    roles: DecodedByName<Vec<PolicyRule>>,
+    bindings: DecodedByName<Grant>,
     users: HashMap<String, Vec<Arc<Grant>>>,
     groups: HashMap<String, Vec<Arc<Grant>>>,
 }
@@ -103,7 +103,7 @@ pub struct Index {
 
 impl Index {
     /// Returns the index of the current objects. The caller must have read `versions` before this call.
-    pub(crate) fn rebuild(&self, sources: &Sources, versions: [u64; 4]) -> Self {
+    pub(crate) fn rebuild(&self, sources: &RbacCaches, versions: [u64; 4]) -> Self {
         let (mut next, [roles, cluster_roles, bindings, cluster_bindings]) =
             (Self { versions, ..self.clone() }, self.versions);
         if [cluster_roles, cluster_bindings] != [versions[1], versions[3]] {
@@ -148,7 +148,7 @@ impl Index {
     /// Returns the user's grants, cluster-wide and in `namespace`.
     pub(crate) fn grants<'a>(&'a self, user: &'a User, namespace: &str) -> impl Iterator<Item = &'a Arc<Grant>> {
         let within = self.namespaced.get(namespace);
-        std::iter::once(&self.cluster).chain(within).flat_map(move |scope| scope.of(user))
+        std::iter::once(&self.cluster).chain(within).flat_map(move |scope| scope.grants_of(user))
     }
 }
 
@@ -176,7 +176,7 @@ impl Scope {
         }
     }
 
-    fn of<'a>(&'a self, user: &'a User) -> impl Iterator<Item = &'a Arc<Grant>> {
+    fn grants_of<'a>(&'a self, user: &'a User) -> impl Iterator<Item = &'a Arc<Grant>> {
         let own = self.users.get(&user.name).into_iter().flatten();
         own.chain(user.groups.iter().filter_map(|g| self.groups.get(g)).flatten())
     }
@@ -184,9 +184,9 @@ impl Scope {
 
 fn decode<T: DeserializeOwned, U>(
     entries: &[Arc<Entry>],
-    known: &Decoded<U>,
+    known: &DecodedByName<U>,
     convert: impl Fn(&Entry, T) -> U,
-) -> Decoded<U> {
+) -> DecodedByName<U> {
     let one = |entry: &Arc<Entry>| {
         if let Some((revision, decoded)) = known.get(entry.name()).filter(|(r, _)| *r == entry.revision) {
             return Some((entry.name().into(), (*revision, decoded.clone())));

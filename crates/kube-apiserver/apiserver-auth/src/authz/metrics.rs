@@ -36,7 +36,7 @@ impl ChainMetrics {
         self.decisions.of([decision.into(), name.to_owned().into(), mode.to_owned().into()])
     }
 
-    pub fn called(&self, name: &str, result: &'static str, latency: Duration, failed_open: bool) {
+    pub fn record_webhook_call(&self, name: &str, result: &'static str, latency: Duration, failed_open: bool) {
         let labels = || [name.to_owned().into(), result.into()];
         self.calls.of(labels()).inc();
         self.durations.of(labels()).observe(latency.as_secs_f64());
@@ -45,7 +45,7 @@ impl ChainMetrics {
         }
     }
 
-    pub(crate) fn not_matched(&self, name: &str, is_error: bool) {
+    pub(crate) fn record_condition_mismatch(&self, name: &str, is_error: bool) {
         let family = if is_error { &self.condition_errors } else { &self.exclusions };
         family.of([name.to_owned().into(), "Webhook".into()]).inc();
     }

@@ -28,7 +28,7 @@ use parking_lot::Mutex;
 use tokio::sync::Semaphore;
 
 use self::chain::{AuthorizerType, Chain, Entry};
-use self::index::{Index, Sources};
+use self::index::{Index, RbacCaches};
 use self::node::Nodes;
 
 pub use self::chain::Flags;
@@ -38,12 +38,12 @@ const EXPIRED_NODES: &str = "coxswain:expired-nodes";
 const OVERLOADED: &str = "too many requests are waiting for an authorization webhook";
 
 /// Returns the error if a request was not allowed and an authorization webhook could not be consulted.
-pub fn failure(decision: &Decision) -> Option<&str> {
+pub fn webhook_failure(decision: &Decision) -> Option<&str> {
     decision.reason.lines().find(|line| !decision.allowed && [webhook::FAILED, OVERLOADED].contains(line))
 }
 
 pub struct Authorizer {
-    sources: Sources,
+    sources: RbacCaches,
     index: ArcSwap<Index>,
     rebuilding: Mutex<()>,
     nodes: Arc<Nodes>,
@@ -60,14 +60,14 @@ impl Authorizer {
     ) -> anyhow::Result<Self> {
         const MISSING_KINDS: &str = "internal error: kinds required for authorization are not registered";
         let cache = |path: &str| -> anyhow::Result<Arc<Cache>> { caches.get(path).cloned().context(MISSING_KINDS) };
-        let sources = Sources {
+        let sources = RbacCaches {
             roles: cache("roles")?,
             cluster_roles: cache("clusterroles")?,
             role_bindings: cache("rolebindings")?,
             cluster_role_bindings: cache("clusterrolebindings")?,
         };
         let nodes = Arc::new(Nodes::new(caches).context(MISSING_KINDS)?);
-        let configured = flags.configured(metrics, dialer)?;
+        let configured = flags.build_chain(metrics, dialer)?;
         if configured.get().allows_all() {
             tracing::warn!(
                 "the AlwaysAllow authorizer gives every authenticated user, ServiceAccount and node full access to the \
@@ -78,7 +78,7 @@ impl Authorizer {
     }
 
     /// Returns the RBAC index, rebuilding it first if any RBAC object has changed.
-    fn current(&self) -> Arc<Index> {
+    fn rbac_index(&self) -> Arc<Index> {
         let versions = self.sources.versions();
         let index = self.index.load_full();
         if index.versions == versions {
@@ -96,7 +96,7 @@ impl Authorizer {
     }
 
     pub async fn decide_async(&self, user: &User, attrs: &Attributes) -> Decision {
-        decide(&self.configured.get().0, &self.current(), &self.nodes, user, attrs).await
+        decide(&self.configured.get().0, &self.rbac_index(), &self.nodes, user, attrs).await
     }
 
     /// Decides synchronously, for the rare checks within a write. It blocks this thread while a webhook is called.
@@ -105,8 +105,8 @@ impl Authorizer {
     }
 
     /// Returns a function that decides later or on another thread, by the roles as they are now.
-    pub fn decider(&self) -> impl Fn(&User, &Attributes) -> Decision + Send + Sync + use<> {
-        let (configured, index, nodes) = (self.configured.get(), self.current(), self.nodes.clone());
+    pub fn decision_fn(&self) -> impl Fn(&User, &Attributes) -> Decision + Send + Sync + use<> {
+        let (configured, index, nodes) = (self.configured.get(), self.rbac_index(), self.nodes.clone());
         move |user, attrs| block_on_decision(decide(&configured.0, &index, &nodes, user, attrs))
     }
 
@@ -128,7 +128,7 @@ impl Authorizer {
         let rules = |entry: &Entry| match &entry.authorizer {
             AuthorizerType::Rbac => self.rules_for(user, namespace),
             AuthorizerType::Abac(policies) => policies.rules(user, namespace),
-            AuthorizerType::AlwaysAllow => rules::everything().into(),
+            AuthorizerType::AlwaysAllow => rules::allow_all_rules().into(),
             AuthorizerType::Node | AuthorizerType::Webhook(_) | AuthorizerType::AlwaysDeny => Vec::new(),
         };
         self.configured.get().0.iter().flat_map(rules).collect()
@@ -136,19 +136,19 @@ impl Authorizer {
 
     /// Every rule that holds for a user in a namespace (and cluster-wide).
     pub(crate) fn rules_for(&self, user: &User, namespace: &str) -> Vec<PolicyRule> {
-        let index = self.current();
+        let index = self.rbac_index();
         index.grants(user, namespace).filter_map(|g| index.rules(g)).flat_map(|r| r.to_vec()).collect()
     }
 
     /// Describes the roles that are bound to the user but do not exist.
     pub fn missing_roles(&self, user: &User, namespace: &str) -> Option<String> {
-        let index = self.configured.get().has_rbac().then(|| self.current())?;
+        let index = self.configured.get().has_rbac().then(|| self.rbac_index())?;
         join_errors(index.grants(user, namespace).filter(|g| index.rules(g).is_none()).map(|g| g.missing()).collect())
     }
 
     /// The rules of a role, as a binding would grant them.
     pub fn role(&self, kind: &str, namespace: &str, name: &str) -> Option<Arc<Vec<PolicyRule>>> {
-        self.current().role(kind, namespace, name).cloned()
+        self.rbac_index().role(kind, namespace, name).cloned()
     }
 }
 

@@ -191,7 +191,8 @@ impl Nodes {
         if namespace.is_empty() {
             return false;
         }
-        self.references.any(&self.pods, node, namespace, |_, pod| pod.names(resource).any(|used| used == name))
+        self.references
+            .any_pod_matches(&self.pods, node, namespace, |_, pod| pod.names(resource).any(|used| used == name))
     }
 
     fn is_mounted(&self, node: &str, volume: &Value) -> bool {
@@ -203,7 +204,7 @@ impl Nodes {
     /// Returns whether a PV of a pod on the node refers to the Secret.
     fn is_volume_secret(&self, node: &str, namespace: &str, name: &str) -> bool {
         let mut claims = Vec::new();
-        self.references.any(&self.pods, node, "", |key, pod| {
+        self.references.any_pod_matches(&self.pods, node, "", |key, pod| {
             let (namespace, _) = key.split_once('/').unwrap_or_default();
             claims.extend(pod.names(PVCS).map(|claim| format!("{namespace}/{claim}")));
             false
@@ -267,7 +268,7 @@ mod tests {
             let decoded = Entry::decode(kind, EventType::Added, &key, &object::encode(object), revision);
             Arc::new(decoded.expect("an object").0)
         };
-        cache.install(Vec::from_iter(objects.iter().map(entry)), revision);
+        cache.replace_contents(Vec::from_iter(objects.iter().map(entry)), revision);
     }
 
     fn nodes() -> Nodes {

@@ -19,7 +19,7 @@ pub fn allows(rule: &PolicyRule, attrs: &Attributes) -> bool {
         && name_matches(or_empty(rule.resource_names.as_ref()), &attrs.name)
 }
 
-pub fn everything() -> [PolicyRule; 2] {
+pub fn allow_all_rules() -> [PolicyRule; 2] {
     let all = || vec![ALL.to_owned()];
     [
         PolicyRule { verbs: all(), api_groups: Some(all()), resources: Some(all()), ..PolicyRule::default() },
@@ -84,8 +84,8 @@ pub fn atoms(rule: &PolicyRule) -> Vec<PolicyRule> {
     out
 }
 
-/// Counts [`single_permission_rules`] without creating them. A rule of one kilobyte can expand to millions.
-pub(crate) fn count_atoms(rule: &PolicyRule) -> usize {
+/// Counts [`atoms`] without creating them. A rule of one kilobyte can expand to millions.
+pub(crate) fn count_single_permissions(rule: &PolicyRule) -> usize {
     let length = |list: &Option<Vec<String>>| or_empty(list.as_ref()).len();
     let factors = [length(&rule.api_groups), length(&rule.resources), length(&rule.resource_names)];
     let places = factors.into_iter().map(|factor| factor.max(1)).fold(1, usize::saturating_mul);

@@ -10,7 +10,7 @@ use apiserver_model::authz::{Attributes, Decision};
 use apiserver_model::egress::Dialer;
 use apiserver_model::match_conditions;
 use apiserver_model::user::User;
-use apiserver_model::webhook::{Remote, ResponseCache};
+use apiserver_model::webhook::{RemoteClient, ResponseCache};
 use schema::cel::{Expression, ResultType, Variables};
 use serde::Deserialize;
 use serde_json::{Value, json};
@@ -63,7 +63,7 @@ struct Condition {
 }
 
 pub struct Webhook {
-    remote: Remote,
+    remote: RemoteClient,
     timeout: Duration,
     version: String,
     /// The cache TTLs of responses that allow, and of all others.
@@ -75,11 +75,11 @@ pub struct Webhook {
 
 impl Webhook {
     pub fn of_flags(kubeconfig: &Path, version: &str, ttls: [Duration; 2], dialer: &Dialer) -> anyhow::Result<Self> {
-        Ok(Self::plain(Remote::webhook(kubeconfig, MAX_TIMEOUT, dialer)?, version, ttls))
+        Ok(Self::without_conditions(RemoteClient::webhook(kubeconfig, MAX_TIMEOUT, dialer)?, version, ttls))
     }
 
-    fn plain(remote: Remote, version: &str, ttls: [Duration; 2]) -> Self {
-        let remote = remote.with_backoff(Remote::AUTH_BACKOFF);
+    fn without_conditions(remote: RemoteClient, version: &str, ttls: [Duration; 2]) -> Self {
+        let remote = remote.with_backoff(RemoteClient::AUTH_BACKOFF);
         let (version, responses) = (version.to_owned(), ResponseCache::default());
         let timeout = MAX_TIMEOUT;
         Self { remote, timeout, version, ttls, on_failure: FailurePolicy::NoOpinion, conditions: Vec::new(), responses }
@@ -90,7 +90,7 @@ impl Webhook {
         let file = given.connection_info.kube_config_file.filter(|_| given.connection_info.r#type == "KubeConfigFile");
         let file = file.context("connectionInfo requires type: KubeConfigFile and a kubeConfigFile")?;
         let timeout = timeout.context("timeout must be greater than 0s and at most 30s")?;
-        let remote = Remote::webhook(&file, timeout, dialer)?;
+        let remote = RemoteClient::webhook(&file, timeout, dialer)?;
         let version = given.subject_access_review_version;
         ensure!(matches!(&*version, "v1" | "v1beta1"), "subjectAccessReviewVersion must be v1 or v1beta1");
         let is_v1 = given.match_condition_subject_access_review_version.is_some_and(|version| version == "v1");
@@ -109,11 +109,16 @@ impl Webhook {
             ttl(given.cache_unauthorized_requests, given.unauthorized_ttl, UNAUTHORIZED_TTL),
         ];
         let conditions = conditions.collect::<Result<_, _>>().context("matchConditions")?;
-        Ok(Self { timeout, on_failure: given.failure_policy, conditions, ..Self::plain(remote, &version, ttls) })
+        Ok(Self {
+            timeout,
+            on_failure: given.failure_policy,
+            conditions,
+            ..Self::without_conditions(remote, &version, ttls)
+        })
     }
 
     pub async fn decide(&self, user: &User, attrs: &Attributes, name: &str, metrics: &ChainMetrics) -> Decision {
-        match self.status(spec(user, attrs), name, metrics).await {
+        match self.review_status(spec(user, attrs), name, metrics).await {
             Ok(status) => {
                 let (denied, reason) =
                     (status["denied"] == true, status["reason"].as_str().unwrap_or_default().to_owned());
@@ -128,9 +133,9 @@ impl Webhook {
     }
 
     /// Returns the status of the review, or null if the match conditions exclude the request.
-    async fn status(&self, mut spec: Value, name: &str, metrics: &ChainMetrics) -> Result<Value, String> {
-        if !self.matches(&spec).inspect_err(|_| metrics.not_matched(name, true))? {
-            metrics.not_matched(name, false);
+    async fn review_status(&self, mut spec: Value, name: &str, metrics: &ChainMetrics) -> Result<Value, String> {
+        if !self.matches(&spec).inspect_err(|_| metrics.record_condition_mismatch(name, true))? {
+            metrics.record_condition_mismatch(name, false);
             return Ok(Value::Null);
         }
         if self.version == "v1beta1" {
@@ -141,12 +146,12 @@ impl Webhook {
         let start = Instant::now();
         // This closure runs only after a real call, so cached responses are not counted in the metrics.
         let ttl = |status: &Value| {
-            metrics.called(name, "success", start.elapsed(), false);
+            metrics.record_webhook_call(name, "success", start.elapsed(), false);
             self.ttls[usize::from(status["allowed"] != true)]
         };
         self.responses.get_or_fetch(&self.remote, &review, ttl).await.inspect_err(|_| {
             let result = if start.elapsed() >= self.timeout { "timeout" } else { "error" };
-            metrics.called(name, result, start.elapsed(), self.on_failure == FailurePolicy::NoOpinion);
+            metrics.record_webhook_call(name, result, start.elapsed(), self.on_failure == FailurePolicy::NoOpinion);
         })
     }
 

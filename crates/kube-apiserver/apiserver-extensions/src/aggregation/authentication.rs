@@ -26,7 +26,7 @@ pub async fn run(api: &dyn WriteContext, client_ca: &Path, rules: Option<&Rules>
         .ok();
     loop {
         let existing = maps.get(&key);
-        let published = publish(api, client_ca, rules, existing.as_ref().map(|entry| entry.value())).await;
+        let published = update_config_map(api, client_ca, rules, existing.as_ref().map(|entry| entry.value())).await;
         if let Err(error) = &published {
             tracing::warn!(%error, "failed to update ConfigMap kube-system/extension-apiserver-authentication");
         }
@@ -49,13 +49,13 @@ async fn wait_for_change(files: &mut Option<Watch>) {
     }
 }
 
-async fn publish(
+async fn update_config_map(
     api: &dyn WriteContext,
     client_ca: &Path,
     rules: Option<&Rules>,
     existing: Option<Value>,
 ) -> Result<(), ApiError> {
-    let ours = own_values(client_ca, rules).map_err(ApiError::internal)?;
+    let ours = own_config_values(client_ca, rules).map_err(ApiError::internal)?;
     if existing.is_some_and(|existing| merged(&existing["data"], &ours) == existing["data"]) {
         return Ok(());
     }
@@ -70,9 +70,9 @@ async fn publish(
 }
 
 /// The values of the ConfigMap by key. Each is a list of PEM certificates or of strings.
-type Lists = Vec<(&'static str, Vec<String>)>;
+type ConfigMapValues = Vec<(&'static str, Vec<String>)>;
 
-fn own_values(clients: &Path, rules: Option<&Rules>) -> std::io::Result<Lists> {
+fn own_config_values(clients: &Path, rules: Option<&Rules>) -> std::io::Result<ConfigMapValues> {
     let mut lists = vec![("client-ca-file", pem_certificates(&std::fs::read_to_string(clients)?))];
     if let Some(rules) = rules {
         lists.extend([
@@ -99,7 +99,7 @@ fn pem_certificates(bundle: &str) -> Vec<String> {
 }
 
 /// Merges this server's values into the existing data. Expired CAs are removed.
-fn merged(existing: &Value, ours: &Lists) -> Value {
+fn merged(existing: &Value, ours: &ConfigMapValues) -> Value {
     let mut data: Map<String, Value> = existing.as_object().cloned().unwrap_or_default();
     for (key, own) in ours {
         let said = existing[*key].as_str().unwrap_or_default();
@@ -131,7 +131,7 @@ mod tests {
         let authority = |then| pki::Authority::create("a", then).expect("an authority").cert_pem;
         let [one, other] = [authority(now), authority(now)];
         let old = authority("1990-01-01T00:00:00Z".parse().expect("a time"));
-        let of = |bundle: &str, name: &str| -> Lists {
+        let of = |bundle: &str, name: &str| -> ConfigMapValues {
             vec![("client-ca-file", pem_certificates(bundle)), ("requestheader-allowed-names", vec![name.to_owned()])]
         };
         let first = merged(&json!({"client-ca-file": old, "x": "y"}), &of(&one, "a"));
@@ -144,7 +144,7 @@ mod tests {
 
     #[test]
     fn only_certificates_are_published() {
-        let pki::Pair { cert_pem, key_pem } =
+        let pki::CertAndKey { cert_pem, key_pem } =
             &pki::Authority::create("a", jiff::Timestamp::now()).expect("an authority");
         for bundle in
             [format!("{key_pem}{cert_pem}{key_pem}"), cert_pem.trim_end().to_owned(), cert_pem.replace('\n', "\r\n")]

@@ -4,8 +4,8 @@ use std::cmp::Reverse;
 
 use serde_json::{Map, Value, json};
 
-use super::Versions;
-use super::remote::Remote;
+use super::RoutingTable;
+use super::remote::RemoteServer;
 use crate::crd::version_rank;
 
 pub fn path(group: &str, version: &str) -> String {
@@ -13,7 +13,7 @@ pub fn path(group: &str, version: &str) -> String {
 }
 
 /// Returns the URL of a group version's document in a server's OpenAPI v3 index.
-pub fn document(index: &Value, group: &str, version: &str) -> Option<String> {
+pub fn openapi_document_url(index: &Value, group: &str, version: &str) -> Option<String> {
     let path = path(group, version);
     index["paths"][path.trim_start_matches('/')]["serverRelativeURL"].as_str().map(str::to_owned)
 }
@@ -45,7 +45,7 @@ pub fn resources(list: &Value, group: &str, version: &str) -> Vec<Value> {
                     below.push(json!({"subresource": sub, "responseKind": kind, "verbs": listed["verbs"]}));
                 }
             }
-            None => describe(entry, listed, kind),
+            None => fill_resource_entry(entry, listed, kind),
         }
     }
     found
@@ -81,7 +81,7 @@ fn scope(listed: &Value) -> &str {
     if listed["namespaced"] == true { "Namespaced" } else { "Cluster" }
 }
 
-fn describe(entry: &mut Map<String, Value>, listed: &Value, kind: Value) {
+fn fill_resource_entry(entry: &mut Map<String, Value>, listed: &Value, kind: Value) {
     entry.insert("responseKind".to_owned(), kind);
     entry.insert("scope".to_owned(), scope(listed).into());
     for (from, to) in [("singularName", "singularResource"), ("verbs", "verbs")] {
@@ -119,13 +119,13 @@ impl DiscoveryFormat {
         }
     }
 
-    fn version(self, remote: &Remote) -> Value {
+    fn version(self, remote: &RemoteServer) -> Value {
         let version = &remote.version;
         match self {
             Self::Plain => json!({"groupVersion": format!("{}/{version}", remote.group), "version": version}),
             Self::Aggregated => {
                 let state = remote.state();
-                let freshness = if remote.is_current() { "Current" } else { "Stale" };
+                let freshness = if remote.has_current_discovery() { "Current" } else { "Stale" };
                 let mut entry = json!({"version": version, "freshness": freshness});
                 if let Some(resources) = state.resources.as_ref().filter(|resources| !resources.is_empty()) {
                     entry["resources"] = resources.clone().into();
@@ -137,7 +137,7 @@ impl DiscoveryFormat {
 }
 
 /// Adds the aggregated APIs to a list of groups, and sorts all groups by priority.
-pub fn merge(groups: &mut Vec<Value>, form: DiscoveryFormat, versions: &Versions) {
+pub fn merge(groups: &mut Vec<Value>, form: DiscoveryFormat, versions: &RoutingTable) {
     for remote in versions.remotes().filter(|remote| !remote.group.is_empty()) {
         let at = groups.iter().position(|group| form.name(group) == remote.group).unwrap_or_else(|| {
             groups.push(form.group(&remote.group));
@@ -169,7 +169,7 @@ pub fn merge(groups: &mut Vec<Value>, form: DiscoveryFormat, versions: &Versions
 }
 
 /// Adds the document URLs of aggregated APIs to the OpenAPI v3 index.
-pub fn merge_index(index: &mut Value, versions: &Versions) {
+pub fn merge_openapi_index(index: &mut Value, versions: &RoutingTable) {
     for remote in versions.remotes() {
         let (state, path) = (remote.state(), path(&remote.group, &remote.version));
         let converted = state.converted.as_ref().map(|document| format!("/openapi/v3{path}?hash={}", document.hash));
@@ -199,7 +199,7 @@ mod tests {
     fn aggregated_groups_are_merged_by_priority() {
         let objects =
             [service("m.io", "v1", 100, false), service("a.io", "v2", 20, false), service("a.io", "v1", 7, true)];
-        let versions = Versions::of(objects.iter().map(|object| (object, false)), &Versions::default(), None);
+        let versions = RoutingTable::of(objects.iter().map(|object| (object, false)), &RoutingTable::default(), None);
         let own = |group: &str| json!({"name": group, "versions": [{"groupVersion": format!("{group}/v1"), "version": "v1"}]});
         let mut groups = vec![own("a.io"), own("apps")];
         merge(&mut groups, DiscoveryFormat::Plain, &versions);
@@ -251,7 +251,7 @@ mod tests {
 
     #[test]
     fn an_available_version_is_stale_until_its_resources_are_known() {
-        let remote = Remote::new(&service("m.io", "v1", 100, false), true, None).expect("it has a Service");
+        let remote = RemoteServer::new(&service("m.io", "v1", 100, false), true, None).expect("it has a Service");
         assert_eq!(DiscoveryFormat::Aggregated.version(&remote)["freshness"], "Stale");
     }
 }

@@ -9,13 +9,13 @@ use schema::discovery;
 use serde_json::Value;
 
 use super::peer_resources::PeerResources;
-use super::{DiscoveryFormat, RemoteState, Versions};
+use super::{DiscoveryFormat, RemoteState, RoutingTable};
 
 /// Discovery documents, valid until the catalog, an APIService or the state of its server changes.
 #[derive(Default)]
 pub struct Discovery {
     catalog: Weak<Catalog>,
-    versions: Arc<Versions>,
+    versions: Arc<RoutingTable>,
     others: Vec<Arc<RemoteState>>,
     groups: OnceLock<Value>,
     peers: Arc<PeerResources>,
@@ -63,10 +63,10 @@ impl Discovery {
     }
 }
 
-impl super::Aggregated {
+impl super::Aggregator {
     /// Returns the cached discovery documents of `catalog` and the aggregated APIs.
     pub fn discovery(&self, catalog: &Arc<Catalog>) -> Arc<Discovery> {
-        let (versions, catalog) = (self.versions(), Arc::downgrade(catalog));
+        let (versions, catalog) = (self.routing_table(), Arc::downgrade(catalog));
         let others: Vec<_> = versions.remotes().map(|remote| remote.state()).collect();
         let peers = self.peer_resources.load_full();
         let mut state = self.discovery.lock();

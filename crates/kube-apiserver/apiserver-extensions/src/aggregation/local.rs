@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 
 use super::priorities::{self, Priority};
 
-const MANAGED: &str = "kube-aggregator.kubernetes.io/automanaged";
+const AUTOMANAGED_LABEL: &str = "kube-aggregator.kubernetes.io/automanaged";
 const AT_START: &str = "onstart";
 const ALWAYS: &str = "true";
 
@@ -23,10 +23,10 @@ pub enum Step {
     Remove(String),
 }
 
-pub fn of_builtin(group_versions: &[(&str, &str)]) -> DesiredServices {
+pub fn builtin_api_services(group_versions: &[(&str, &str)]) -> DesiredServices {
     let others = group_versions.iter().filter(|(group, _)| *group != super::GROUP);
     let named = |&(group, version): &(&str, &str)| {
-        let object = object(group, version, priorities::default(group, version), AT_START);
+        let object = api_service_object(group, version, priorities::default(group, version), AT_START);
         (name(group, version), object)
     };
     others.map(named).collect()
@@ -47,7 +47,7 @@ pub fn update_custom(wanted: &mut DesiredServices, served: &BTreeSet<(&str, &str
         let name = name(group, version);
         let object = before.remove(&name).unwrap_or_else(|| {
             has_new = true;
-            object(group, version, priorities::CUSTOM, ALWAYS)
+            api_service_object(group, version, priorities::CUSTOM, ALWAYS)
         });
         wanted.insert(name, object);
     }
@@ -58,7 +58,7 @@ fn name(group: &str, version: &str) -> String {
     format!("{version}.{group}")
 }
 
-fn object(group: &str, version: &str, priority: Priority, managed: &str) -> Value {
+fn api_service_object(group: &str, version: &str, priority: Priority, managed: &str) -> Value {
     let mut spec =
         json!({"version": version, "groupPriorityMinimum": priority.group, "versionPriority": priority.version});
     if !group.is_empty() {
@@ -66,7 +66,7 @@ fn object(group: &str, version: &str, priority: Priority, managed: &str) -> Valu
     }
     json!({
         "apiVersion": "apiregistration.k8s.io/v1", "kind": "APIService",
-        "metadata": {"name": name(group, version), "labels": {MANAGED: managed}}, "spec": spec,
+        "metadata": {"name": name(group, version), "labels": {AUTOMANAGED_LABEL: managed}}, "spec": spec,
     })
 }
 
@@ -74,7 +74,7 @@ fn object(group: &str, version: &str, priority: Priority, managed: &str) -> Valu
 /// alone.
 pub fn plan(builtin: &DesiredServices, custom: &DesiredServices, existing: &[APIService], at_start: bool) -> Vec<Step> {
     let managed = |service: &APIService| {
-        let label = service.metadata.labels.as_ref().and_then(|labels| labels.get(MANAGED)).cloned();
+        let label = service.metadata.labels.as_ref().and_then(|labels| labels.get(AUTOMANAGED_LABEL)).cloned();
         label.filter(|label| [ALWAYS, AT_START].contains(&label.as_str()))
     };
     let state: BTreeMap<&str, &APIService> =
@@ -104,10 +104,10 @@ pub fn plan(builtin: &DesiredServices, custom: &DesiredServices, existing: &[API
 }
 
 /// Returns the existing APIService, updated to the desired one.
-pub fn corrected(old: &Value, wanted: &Value) -> Value {
+pub fn updated_api_service(old: &Value, wanted: &Value) -> Value {
     let mut new = old.clone();
     new["spec"] = wanted["spec"].clone();
-    new["metadata"]["labels"][MANAGED] = wanted["metadata"]["labels"][MANAGED].clone();
+    new["metadata"]["labels"][AUTOMANAGED_LABEL] = wanted["metadata"]["labels"][AUTOMANAGED_LABEL].clone();
     new
 }
 
@@ -124,12 +124,13 @@ mod tests {
 
     fn service(group: &str, managed: &str, priority: i32) -> APIService {
         let priority = Priority { group: priority, version: 100 };
-        serde_json::from_value(object(group, "v1", priority, managed)).expect("an APIService")
+        serde_json::from_value(api_service_object(group, "v1", priority, managed)).expect("an APIService")
     }
 
     fn check(existing: &[APIService], at_start: bool, expected: &[&str]) {
-        let builtin = of_builtin(&[("apps", "v1"), ("apiregistration.k8s.io", "v1")]);
-        let custom = DesiredServices::from([("v1.a.b".to_owned(), object("a.b", "v1", priorities::CUSTOM, ALWAYS))]);
+        let builtin = builtin_api_services(&[("apps", "v1"), ("apiregistration.k8s.io", "v1")]);
+        let custom =
+            DesiredServices::from([("v1.a.b".to_owned(), api_service_object("a.b", "v1", priorities::CUSTOM, ALWAYS))]);
         let steps = plan(&builtin, &custom, existing, at_start);
         let actions = steps.iter().map(|step| match step {
             Step::Ensure(object) => format!("+{}", api::meta::name(object)),
@@ -153,8 +154,14 @@ mod tests {
 
     #[test]
     fn a_definition_does_not_lower_a_version_that_is_built_in() {
-        let custom = DesiredServices::from([("v1.apps".to_owned(), object("apps", "v1", priorities::CUSTOM, ALWAYS))]);
-        assert!(plan(&of_builtin(&[("apps", "v1")]), &custom, &[service("apps", AT_START, 17_800)], false).is_empty());
+        let custom = DesiredServices::from([(
+            "v1.apps".to_owned(),
+            api_service_object("apps", "v1", priorities::CUSTOM, ALWAYS),
+        )]);
+        assert!(
+            plan(&builtin_api_services(&[("apps", "v1")]), &custom, &[service("apps", AT_START, 17_800)], false)
+                .is_empty()
+        );
     }
 
     #[test]
@@ -165,7 +172,7 @@ mod tests {
         assert_eq!(changes, [true, false, true, true]);
         assert_eq!(
             wanted,
-            DesiredServices::from([("v2.c.d".to_owned(), object("c.d", "v2", priorities::CUSTOM, ALWAYS))])
+            DesiredServices::from([("v2.c.d".to_owned(), api_service_object("c.d", "v2", priorities::CUSTOM, ALWAYS))])
         );
     }
 }

@@ -32,13 +32,13 @@ use tokio::task::{AbortHandle, JoinSet};
 
 use self::decoded::ApiServices;
 use self::local::{DesiredServices, Step};
-use self::remote::Remote;
+use self::remote::RemoteServer;
 use crate::crd::{self, CrdSummaries};
 
-pub use self::discovery::{DiscoveryFormat, merge, merge_index};
+pub use self::discovery::{DiscoveryFormat, merge, merge_openapi_index};
 pub use self::proxy::forward;
 pub use self::remote::RemoteState;
-pub use self::versions::{Aggregated, Versions};
+pub use self::versions::{Aggregator, RoutingTable};
 
 /// The media type of aggregated discovery.
 pub(crate) const AGGREGATED_V2: &str = "application/json;g=apidiscovery.k8s.io;v=v2;as=APIGroupDiscoveryList";
@@ -50,7 +50,7 @@ const RETRY: Duration = Duration::from_millis(500);
 
 /// Provides the dependencies of the APIService controllers.
 pub trait AggregationContext: WriteContext {
-    fn aggregated(&self) -> &Aggregated;
+    fn aggregated(&self) -> &Aggregator;
 
     /// Returns the client for extension API servers.
     fn backend(&self) -> &Backend;
@@ -62,7 +62,7 @@ pub trait AggregationContext: WriteContext {
 /// Runs until stopped.
 pub async fn run(api: Arc<dyn AggregationContext>, stop: CancellationToken) {
     let (mut services, mut definitions) = (api.cached(PATH).subscribe(), api.cached(crd::PATH).subscribe());
-    let builtin = local::of_builtin(&api.builtin().table.group_versions());
+    let builtin = local::builtin_api_services(&api.builtin().table.group_versions());
     let mut controller = Controller {
         api,
         builtin,
@@ -95,7 +95,7 @@ pub async fn run(api: Arc<dyn AggregationContext>, stop: CancellationToken) {
 pub async fn wait_registered(api: &dyn AggregationContext) {
     let services = api.cached(PATH);
     let mut changes = services.subscribe();
-    let mut pending = local::of_builtin(&api.builtin().table.group_versions());
+    let mut pending = local::builtin_api_services(&api.builtin().table.group_versions());
     loop {
         pending.retain(|name, _| services.get(name).is_none());
         if pending.is_empty() || changes.changed().await.is_err() {
@@ -117,7 +117,7 @@ struct Controller {
     at_start: bool,
     /// Whether `services` and `custom` have been reconciled since they last changed.
     is_reconciled: bool,
-    monitors: HashMap<String, (Arc<Remote>, AbortHandle)>,
+    monitors: HashMap<String, (Arc<RemoteServer>, AbortHandle)>,
     tasks: JoinSet<()>,
 }
 
@@ -145,7 +145,7 @@ impl Controller {
         for batch in local::plan(&self.builtin, &self.custom, there, self.at_start).chunks(loopback::CONCURRENT_WRITES)
         {
             let writes = batch.iter().map(|step| match step {
-                Step::Ensure(wanted) => loopback::ensure(&*self.api, kind, wanted.clone(), &local::corrected),
+                Step::Ensure(wanted) => loopback::ensure(&*self.api, kind, wanted.clone(), &local::updated_api_service),
                 Step::Remove(name) => loopback::remove(&*self.api, kind, "", name),
             });
             outcome = outcome.and(futures::future::join_all(writes).await.into_iter().collect());
@@ -153,7 +153,7 @@ impl Controller {
         outcome?;
         for service in there.iter().filter(|service| local::lacks_local_condition(service)) {
             let name = service.metadata.name.as_deref().unwrap_or_default();
-            let conditions = json!([api_service::local(Timestamp::now())]);
+            let conditions = json!([api_service::local_available_condition(Timestamp::now())]);
             loopback::change(&*self.api, kind, "", name, Rules::Status, &|old| {
                 let mut new = old.clone();
                 new["status"]["conditions"] = conditions.clone();
@@ -168,8 +168,8 @@ impl Controller {
     /// Runs one task for each remote server, and restarts it when the APIService changes.
     fn sync_monitors(&mut self) {
         while self.tasks.try_join_next().is_some() {}
-        let versions = self.api.aggregated().versions();
-        let same = |remote: &Arc<Remote>| versions.remotes().any(|other| Arc::ptr_eq(remote, other));
+        let versions = self.api.aggregated().routing_table();
+        let same = |remote: &Arc<RemoteServer>| versions.remotes().any(|other| Arc::ptr_eq(remote, other));
         self.monitors.retain(|_, (remote, task)| {
             let kept = same(remote);
             if !kept {

@@ -21,16 +21,16 @@ use http_body_util::{BodyExt as _, Limited};
 use tokio::time::{sleep, timeout};
 
 use super::peer_resources::{self, Entries, Gvr, PeerResources};
-use super::{Aggregated, AggregationContext, identity, proxy};
+use super::{AggregationContext, Aggregator, identity, proxy};
 
 /// Marks a forwarded request, so that it is not forwarded again.
-const PROXIED: &str = "x-kubernetes-peer-proxied";
+const PROXIED_HEADER: &str = "x-kubernetes-peer-proxied";
 const SERVER_NAME: &str = "kubernetes.default.svc";
 const LOCAL_DISCOVERY: &str = "application/json;g=apidiscovery.k8s.io;v=v2;as=APIGroupDiscoveryList;profile=nopeer,\
     application/json;g=apidiscovery.k8s.io;v=v2;as=APIGroupDiscoveryList";
 const MAX_DISCOVERY_BYTES: usize = 32 << 20;
 /// How long the discovery of a peer is used while its key is unchanged.
-const REFRESH: Duration = Duration::from_secs(60);
+const DISCOVERY_TTL: Duration = Duration::from_secs(60);
 
 /// For each peer, the revision of its key and the time when its discovery was fetched.
 type Fetched = BTreeMap<SocketAddr, (u64, Instant)>;
@@ -57,7 +57,7 @@ pub async fn advertise(api: &dyn AggregationContext, address: SocketAddr) {
 
 impl PeerProxy {
     /// Verifies peers with `ca`, and authenticates with the front proxy certificate of `aggregated`.
-    pub fn new(ca: &Path, aggregated: &Aggregated, dialer: Dialer, metrics: &Metrics) -> Result<Self, tls::Error> {
+    pub fn new(ca: &Path, aggregated: &Aggregator, dialer: Dialer, metrics: &Metrics) -> Result<Self, tls::Error> {
         let config = Arc::new(tls::client_config(ca, aggregated.identity.clone())?);
         Ok(metrics.register(|registry| Self {
             backend: Backend::new(config.clone(), config.clone(), dialer),
@@ -81,7 +81,7 @@ impl PeerProxy {
     pub fn route(&self, api: &dyn AggregationContext, request: &Request) -> Option<Vec<Destination>> {
         let info = &request.info;
         let is_local = !info.is_resource || api.catalog().find(&info.group, &info.version, &info.resource).is_some();
-        if is_local || request.header(PROXIED) == "true" {
+        if is_local || request.header(PROXIED_HEADER) == "true" {
             return None;
         }
         let mut servers = api.aggregated().peer_resources.load().servers(&gvr(request));
@@ -94,7 +94,7 @@ impl PeerProxy {
     /// Forwards an authorized request to the result of [`Self::route`]. The peer authorizes it again.
     pub async fn forward(&self, peers: &[Destination], request: &mut Request) -> Result<Reply, ApiError> {
         proxy::check_path(&request.info)?;
-        request.headers.insert(PROXIED, HeaderValue::from_static("true"));
+        request.headers.insert(PROXIED_HEADER, HeaderValue::from_static("true"));
         let result = proxy::relay(&self.backend, peers, request).await;
         let code = result.as_ref().map_or_else(ApiError::code, |reply| reply.code.as_u16());
         let [group, version, resource] = gvr(request).map(|name| escaped(&name).into());
@@ -125,7 +125,7 @@ impl PeerProxy {
         let published = &api.aggregated().peer_resources;
         let mut resources = PeerResources::clone(&published.load());
         resources.0.retain(|address, _| peers.contains_key(address));
-        fetched.retain(|address, (revision, at)| peers.get(address) == Some(revision) && at.elapsed() < REFRESH);
+        fetched.retain(|address, (revision, at)| peers.get(address) == Some(revision) && at.elapsed() < DISCOVERY_TTL);
         for (&address, &revision) in peers {
             if fetched.contains_key(&address) {
                 continue;
@@ -142,7 +142,7 @@ impl PeerProxy {
             }
         }
         // Dropping custom and aggregated resources now keeps them from reappearing when they are deleted.
-        let (catalog, versions) = (api.catalog(), api.aggregated().versions());
+        let (catalog, versions) = (api.catalog(), api.aggregated().routing_table());
         let is_known = |[group, version, resource]: &Gvr| {
             catalog.find(group, version, resource).is_some()
                 || versions.remotes().any(|remote| remote.group == *group && remote.version == *version)
@@ -160,7 +160,7 @@ impl PeerProxy {
             let mut request = http::Request::get(path)
                 .header(header::HOST, SERVER_NAME)
                 .header(header::ACCEPT, LOCAL_DISCOVERY)
-                .body(apiserver_rest::proxy::empty())?;
+                .body(apiserver_rest::proxy::empty_body())?;
             identity::set_headers(request.headers_mut(), &user)?;
             let response = self.backend.send(&peer, request).await?;
             if !response.status().is_success() {

@@ -12,7 +12,7 @@ use apiserver_storage::service_resolver;
 use http::{HeaderValue, Method, StatusCode, header};
 
 use super::identity;
-use super::remote::Remote;
+use super::remote::RemoteServer;
 use crate::etag;
 
 /// The most endpoints that are tried for one request.
@@ -26,19 +26,19 @@ fn unavailable(why: &str) -> Reply {
 
 fn error_reply(code: StatusCode, why: &str) -> Reply {
     let no_sniffing = HeaderValue::from_static("nosniff");
-    Reply::text(code, format!("{why}\n")).with(header::X_CONTENT_TYPE_OPTIONS, no_sniffing)
+    Reply::text(code, format!("{why}\n")).with_header(header::X_CONTENT_TYPE_OPTIONS, no_sniffing)
 }
 
 /// Proxies a request that this server has authorized. The aggregated server authorizes it again.
 pub async fn forward(
     listers: &dyn Listers,
     backend: &Backend,
-    remote: &Arc<Remote>,
+    remote: &Arc<RemoteServer>,
     request: &mut Request,
 ) -> Result<Reply, ApiError> {
     check_path(&request.info)?;
     if let Some(converted) = remote.state().converted.as_ref().filter(|_| request.info.path.starts_with("/openapi/")) {
-        return Ok(etag::document(request, converted, request.query.non_empty("hash")));
+        return Ok(etag::serve_document(request, converted, request.query.non_empty("hash")));
     }
     let of = &remote.service;
     if !remote.state().available {
@@ -95,11 +95,11 @@ async fn send_with_retries(
     if method == Method::GET && body.as_ref().is_none_or(hyper::body::Body::is_end_stream) {
         for to in others {
             if let Ok(answer) = proxy::stream(backend, to, Method::GET, &path, request, None).await {
-                return Ok(proxy::reply(answer));
+                return Ok(proxy::to_reply(answer));
             }
         }
     }
-    proxy::stream(backend, last, method, &path, request, body).await.map(proxy::reply)
+    proxy::stream(backend, last, method, &path, request, body).await.map(proxy::to_reply)
 }
 
 /// Rejects paths that the other server could parse differently from how they were authorized here.
@@ -122,7 +122,7 @@ mod tests {
 
     #[test]
     fn redirects_are_recognized() {
-        let located = |code| Reply::text(code, "").with(header::LOCATION, HeaderValue::from_static("/a"));
+        let located = |code| Reply::text(code, "").with_header(header::LOCATION, HeaderValue::from_static("/a"));
         let replies =
             [located(StatusCode::FOUND), located(StatusCode::CREATED), Reply::text(StatusCode::NOT_MODIFIED, "")];
         assert_eq!(replies.each_ref().map(redirects), [true, false, false]);

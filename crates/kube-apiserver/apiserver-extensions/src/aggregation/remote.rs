@@ -16,7 +16,7 @@ use serde_json::Value;
 
 use super::availability::Reference;
 
-pub struct Remote {
+pub struct RemoteServer {
     /// The name of the APIService.
     pub name: String,
     pub group: String,
@@ -44,7 +44,7 @@ pub struct RemoteState {
     pub converted: Option<Document>,
 }
 
-impl Remote {
+impl RemoteServer {
     /// Returns `None` for a local APIService.
     pub fn new(object: &APIService, available: bool, identity: Option<Arc<ReloadingCert>>) -> Option<Self> {
         let spec = object.spec.clone()?;
@@ -67,7 +67,7 @@ impl Remote {
     }
 
     /// Returns whether the APIService has the same UID and spec as when this was created.
-    pub(crate) fn is_of(&self, object: &APIService) -> bool {
+    pub(crate) fn matches_api_service(&self, object: &APIService) -> bool {
         self.uid_and_spec.0 == object.metadata.uid && Some(&self.uid_and_spec.1) == object.spec.as_ref()
     }
 
@@ -86,7 +86,7 @@ impl Remote {
         self.state.store(Arc::new(state));
     }
 
-    pub(super) fn is_current(&self) -> bool {
+    pub(super) fn has_current_discovery(&self) -> bool {
         self.is_current.load(Ordering::SeqCst)
     }
 

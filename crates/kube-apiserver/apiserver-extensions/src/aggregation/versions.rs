@@ -15,18 +15,18 @@ use super::decoded::ApiServices;
 use super::discovery_cache::Discovery;
 use super::peer_resources::PeerResources;
 use super::priorities::{self, Priority};
-use super::remote::Remote;
+use super::remote::RemoteServer;
 
 type GroupVersion = (String, String);
 
 /// A snapshot of the routing table.
 #[derive(Default)]
-pub struct Versions {
+pub struct RoutingTable {
     priorities: HashMap<GroupVersion, Priority>,
-    remotes: HashMap<GroupVersion, Arc<Remote>>,
+    remotes: HashMap<GroupVersion, Arc<RemoteServer>>,
 }
 
-impl Versions {
+impl RoutingTable {
     /// Builds the table from the APIServices and their availability. Unchanged servers are reused from `before`.
     pub fn of<'a>(
         objects: impl Iterator<Item = (&'a APIService, bool)>,
@@ -39,14 +39,14 @@ impl Versions {
             let key = (spec.group.clone().unwrap_or_default(), spec.version.clone().unwrap_or_default());
             let priority = Priority { group: spec.group_priority_minimum, version: spec.version_priority };
             now.priorities.insert(key.clone(), priority);
-            let same = before.remotes.get(&key).filter(|remote| remote.is_of(object)).cloned();
-            let remote = same.or_else(|| Remote::new(object, available, identity.cloned()).map(Arc::new));
+            let same = before.remotes.get(&key).filter(|remote| remote.matches_api_service(object)).cloned();
+            let remote = same.or_else(|| RemoteServer::new(object, available, identity.cloned()).map(Arc::new));
             now.remotes.extend(remote.map(|remote| (key, remote)));
         }
         now
     }
 
-    pub fn remotes(&self) -> impl Iterator<Item = &Arc<Remote>> {
+    pub fn remotes(&self) -> impl Iterator<Item = &Arc<RemoteServer>> {
         self.remotes.values()
     }
 
@@ -55,7 +55,7 @@ impl Versions {
         given.copied().unwrap_or_else(|| priorities::default(group, version))
     }
 
-    fn find(&self, info: &RequestInfo) -> Option<&Arc<Remote>> {
+    fn find(&self, info: &RequestInfo) -> Option<&Arc<RemoteServer>> {
         if self.remotes.is_empty() {
             return None;
         }
@@ -73,24 +73,24 @@ impl Versions {
 }
 
 /// The current routing table, and this server's front proxy certificate.
-pub struct Aggregated {
-    versions: ArcSwap<Versions>,
+pub struct Aggregator {
+    versions: ArcSwap<RoutingTable>,
     pub(super) discovery: Mutex<Arc<Discovery>>,
     pub(super) identity: Option<Arc<ReloadingCert>>,
     pub(super) peer_resources: ArcSwap<PeerResources>,
 }
 
-impl Aggregated {
+impl Aggregator {
     pub fn new(identity: Option<Arc<ReloadingCert>>) -> Self {
         Self { versions: ArcSwap::default(), discovery: Mutex::default(), identity, peer_resources: ArcSwap::default() }
     }
 
-    pub fn versions(&self) -> Arc<Versions> {
+    pub fn routing_table(&self) -> Arc<RoutingTable> {
         self.versions.load_full()
     }
 
     /// Returns the aggregated API server that serves a request, if any.
-    pub fn find(&self, info: &RequestInfo) -> Option<Arc<Remote>> {
+    pub fn find(&self, info: &RequestInfo) -> Option<Arc<RemoteServer>> {
         self.versions.load().find(info).cloned()
     }
 
@@ -102,7 +102,7 @@ impl Aggregated {
     }
 
     pub(super) fn refresh_from(&self, services: &ApiServices) {
-        let now = Versions::of(services.with_availability(), &self.versions.load(), self.identity.as_ref());
+        let now = RoutingTable::of(services.with_availability(), &self.versions.load(), self.identity.as_ref());
         self.versions.store(Arc::new(now));
     }
 }
@@ -120,7 +120,7 @@ mod tests {
         let object = json!({"spec": {"group": "m.io", "version": "v1", "groupPriorityMinimum": 1, "versionPriority": 1,
             "insecureSkipTLSVerify": true, "service": {"namespace": "n", "name": "s"}}});
         let object: APIService = serde_json::from_value(object).expect("an APIService");
-        let versions = Versions::of([(&object, true)].into_iter(), &Versions::default(), None);
+        let versions = RoutingTable::of([(&object, true)].into_iter(), &RoutingTable::default(), None);
         let check = |path: &str, expected: bool| {
             let info = RequestInfo::parse(&Method::GET, path, &Query::parse(""));
             assert_eq!(versions.find(&info).is_some(), expected, "{path}");
@@ -131,7 +131,7 @@ mod tests {
         check("/apis/m.io", false);
         check("/apis/m.io/v2/pods", false);
         check("/api/v1/pods", false);
-        let again = Versions::of([(&object, true)].into_iter(), &versions, None);
+        let again = RoutingTable::of([(&object, true)].into_iter(), &versions, None);
         assert!(again.remotes().zip(versions.remotes()).all(|(one, other)| Arc::ptr_eq(one, other)));
     }
 }

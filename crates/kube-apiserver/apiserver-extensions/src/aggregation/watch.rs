@@ -21,7 +21,7 @@ use serde_json::Value;
 use tokio::time::Instant;
 
 use super::availability::{self, Availability};
-use super::remote::{Remote, RemoteState};
+use super::remote::{RemoteServer, RemoteState};
 use super::{AggregationContext, GROUP, PATH, PLURAL, discovery, identity, proxy};
 
 const INTERVAL: Duration = Duration::from_secs(30);
@@ -34,7 +34,7 @@ const ATTEMPTS: usize = 3;
 const MAX_DOCUMENT_BYTES: usize = 16 << 20;
 
 /// Runs until it is aborted.
-pub async fn run(api: Arc<dyn AggregationContext>, remote: Arc<Remote>) {
+pub async fn run(api: Arc<dyn AggregationContext>, remote: Arc<RemoteServer>) {
     let (mut services, mut slices) =
         (api.cached("services/specs").subscribe(), api.cached("endpointslices").subscribe());
     let (mut retry, mut last, mut due) = (RETRY, None, Instant::now());
@@ -69,7 +69,7 @@ pub async fn run(api: Arc<dyn AggregationContext>, remote: Arc<Remote>) {
 }
 
 /// Returns why the Service cannot be reached, if it cannot, and its endpoints.
-fn check_endpoints(api: &dyn AggregationContext, remote: &Remote) -> (Option<Availability>, Vec<ServiceAddress>) {
+fn check_endpoints(api: &dyn AggregationContext, remote: &RemoteServer) -> (Option<Availability>, Vec<ServiceAddress>) {
     let of = &remote.service;
     let service = api.cached("services/specs").get(&format!("{}/{}", of.namespace, of.name)).map(|entry| entry.value());
     let slices = service_resolver::slices(api, &of.namespace, &of.name);
@@ -77,13 +77,13 @@ fn check_endpoints(api: &dyn AggregationContext, remote: &Remote) -> (Option<Ava
     (availability::service_failure(of, service.as_ref(), &slices), ready)
 }
 
-fn mark_unavailable(remote: &Remote, availability: Availability) -> Availability {
+fn mark_unavailable(remote: &RemoteServer, availability: Availability) -> Availability {
     remote.set_state(RemoteState { available: false, ..(*remote.state()).clone() });
     availability
 }
 
 /// Checks the server and fetches its documents. Also returns whether all requests were answered.
-async fn probe(api: &dyn AggregationContext, remote: &Remote) -> (Availability, bool) {
+async fn probe(api: &dyn AggregationContext, remote: &RemoteServer) -> (Availability, bool) {
     let mut failure = FetchError::Failed(String::new());
     for _ in 0..ATTEMPTS {
         match fetch_body(api, remote, &discovery::path(&remote.group, &remote.version), JSON).await {
@@ -92,7 +92,7 @@ async fn probe(api: &dyn AggregationContext, remote: &Remote) -> (Availability, 
                 let is_discovered = resources.is_some();
                 let (documents, state) = (fetch(api, remote, "/openapi/v3").await, remote.state());
                 let (openapi, has_answered) = match documents {
-                    Ok(index) => (discovery::document(&index, &remote.group, &remote.version), true),
+                    Ok(index) => (discovery::openapi_document_url(&index, &remote.group, &remote.version), true),
                     Err(FetchError::Refused(_)) => (None, true),
                     // A server that has just started may take long to make its documents.
                     Err(FetchError::ServerError(_) | FetchError::Failed(_)) => (state.openapi.clone(), false),
@@ -119,7 +119,7 @@ async fn probe(api: &dyn AggregationContext, remote: &Remote) -> (Availability, 
 }
 
 /// Reads the resources from the response of the group version, or else from the server's aggregated discovery.
-async fn resources(api: &dyn AggregationContext, remote: &Remote, listed: &[u8]) -> Option<Vec<Value>> {
+async fn resources(api: &dyn AggregationContext, remote: &RemoteServer, listed: &[u8]) -> Option<Vec<Value>> {
     let listed: Value = serde_json::from_slice(listed).unwrap_or_default();
     if listed["resources"].is_array() || listed["groupVersion"].is_string() {
         return Some(discovery::resources(&listed, &remote.group, &remote.version));
@@ -127,14 +127,14 @@ async fn resources(api: &dyn AggregationContext, remote: &Remote, listed: &[u8])
     aggregated_resources(api, remote).await
 }
 
-async fn aggregated_resources(api: &dyn AggregationContext, remote: &Remote) -> Option<Vec<Value>> {
+async fn aggregated_resources(api: &dyn AggregationContext, remote: &RemoteServer) -> Option<Vec<Value>> {
     let body = fetch_body(api, remote, "/apis", super::AGGREGATED_V2).await;
     let body =
         body.inspect_err(|why| tracing::debug!(name = remote.name, %why, "failed to fetch discovery of APIService"));
     discovery::aggregated_resources(&serde_json::from_slice(&body.ok()?).ok()?, &remote.group, &remote.version)
 }
 
-async fn refresh_openapi_v2(api: &dyn AggregationContext, remote: &Remote) {
+async fn refresh_openapi_v2(api: &dyn AggregationContext, remote: &RemoteServer) {
     let document = match fetch(api, remote, "/openapi/v2").await {
         Ok(document) => document,
         Err(why) => return tracing::debug!(name = remote.name, %why, "failed to fetch OpenAPI v2 of APIService"),
@@ -163,14 +163,14 @@ enum FetchError {
     Failed(String),
 }
 
-async fn fetch(api: &dyn AggregationContext, remote: &Remote, path: &str) -> Result<Value, FetchError> {
+async fn fetch(api: &dyn AggregationContext, remote: &RemoteServer, path: &str) -> Result<Value, FetchError> {
     let body = fetch_body(api, remote, path, JSON).await?;
     serde_json::from_slice(&body).map_err(|error| FetchError::Refused(format!("invalid response from {path}: {error}")))
 }
 
 async fn fetch_body(
     api: &dyn AggregationContext,
-    remote: &Remote,
+    remote: &RemoteServer,
     path: &str,
     accept: &'static str,
 ) -> Result<Bytes, FetchError> {
@@ -189,7 +189,7 @@ async fn fetch_body(
 
 async fn fetch_at(
     api: &dyn AggregationContext,
-    remote: &Remote,
+    remote: &RemoteServer,
     address: ServiceAddress,
     path: &str,
     accept: &'static str,
@@ -214,7 +214,7 @@ async fn get(
     path: &str,
     accept: &'static str,
 ) -> Result<(StatusCode, Bytes), String> {
-    let mut request = Request::get(path).body(apiserver_rest::proxy::empty()).map_err(|e| e.to_string())?;
+    let mut request = Request::get(path).body(apiserver_rest::proxy::empty_body()).map_err(|e| e.to_string())?;
     let host = http::HeaderValue::try_from(to.authority()).map_err(|e| e.to_string())?;
     request.headers_mut().insert(header::HOST, host);
     request.headers_mut().insert(header::ACCEPT, http::HeaderValue::from_static(accept));
@@ -228,7 +228,7 @@ async fn get(
 
 async fn write_condition(
     api: &dyn AggregationContext,
-    remote: &Remote,
+    remote: &RemoteServer,
     availability: &Availability,
 ) -> Result<(), api::ApiError> {
     let object = api.cached(PATH).get(&remote.name).map(|entry| entry.value());

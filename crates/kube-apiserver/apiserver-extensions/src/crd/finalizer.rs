@@ -16,11 +16,11 @@ use jiff::Timestamp;
 use serde_json::Value;
 
 use super::kinds::CrdKinds;
-use super::{CrdContext, PATH, change};
+use super::{CrdContext, PATH, update_crd};
 
 const RETRY: Duration = Duration::from_secs(1);
 
-pub fn is_due(definition: &CustomResourceDefinition) -> bool {
+pub fn needs_finalizing(definition: &CustomResourceDefinition) -> bool {
     let finalizers = definition.metadata.finalizers.as_deref().unwrap_or_default();
     definition.metadata.deletion_timestamp.is_some()
         && finalizers.iter().any(|finalizer| finalizer == CLEANUP_FINALIZER)
@@ -28,7 +28,7 @@ pub fn is_due(definition: &CustomResourceDefinition) -> bool {
 
 /// Deletes the custom resources until none is left, then removes the finalizer.
 pub async fn run(api: Arc<dyn CrdContext>, definition: CustomResourceDefinition, defined: Option<Arc<CrdKinds>>) {
-    while let Err(error) = attempt(&*api, &definition, defined.as_deref()).await {
+    while let Err(error) = try_finalize(&*api, &definition, defined.as_deref()).await {
         let name = definition.metadata.name.as_deref().unwrap_or_default();
         tracing::warn!(name, %error, "failed to delete the custom resources of a terminating CRD");
         tokio::select! {
@@ -38,19 +38,19 @@ pub async fn run(api: Arc<dyn CrdContext>, definition: CustomResourceDefinition,
     }
 }
 
-async fn attempt(
+async fn try_finalize(
     api: &dyn CrdContext,
     definition: &CustomResourceDefinition,
     defined: Option<&CrdKinds>,
 ) -> Result<(), ApiError> {
     let start = ("True", "InstanceDeletionInProgress", "CustomResource deletion is in progress");
-    change(api, definition, "status", Rules::Status, &|old| with_terminating_condition(old, start)).await?;
+    update_crd(api, definition, "status", Rules::Status, &|old| with_terminating_condition(old, start)).await?;
     if let Some(defined) = defined {
         delete_all_objects(api, definition, defined).await?;
     }
     let done = ("False", "InstanceDeletionCompleted", "removed all instances");
-    change(api, definition, "status", Rules::Status, &|old| with_terminating_condition(old, done)).await?;
-    change(api, definition, "", Rules::Main, &|old| {
+    update_crd(api, definition, "status", Rules::Status, &|old| with_terminating_condition(old, done)).await?;
+    update_crd(api, definition, "", Rules::Main, &|old| {
         let mut new = old.clone();
         if let Some(list) = new["metadata"]["finalizers"].as_array_mut() {
             list.retain(|finalizer| finalizer != CLEANUP_FINALIZER);
@@ -74,14 +74,14 @@ async fn delete_all_objects(
 ) -> Result<(), ApiError> {
     loop {
         // The CRD may have changed meanwhile, which replaces its cache.
-        let Some(cache) = api.caches().custom(&defined.stored.storage_path) else { return Ok(()) };
+        let Some(cache) = api.caches().custom_resource_cache(&defined.stored.storage_path) else { return Ok(()) };
         let (kind, mut changed) = (cache.kind.clone(), cache.subscribe());
         if !still_exists(api, definition) {
             return Ok(());
         }
         reject_creates(api, &kind);
         // Wait for the cache, so that it includes creates that were accepted just before the CRD began terminating.
-        api.caches().fresh().await?;
+        api.caches().wait_until_fresh().await?;
         let left = cache.in_namespace_checked("")?;
         if cache.is_retired() {
             continue;
@@ -119,7 +119,7 @@ pub fn reject_creates(api: &dyn CrdContext, kind: &Kind) {
     let kinds = rows.filter_map(|row| catalog.find(&row.group, &row.version, &row.plural)).map(|kind| &**kind);
     for kind in kinds.chain([kind]) {
         if let Strategy::Custom(rules) = &kind.strategy {
-            rules.close();
+            rules.mark_terminating();
         }
     }
 }

@@ -11,7 +11,7 @@ use api::k8s_openapi::apiextensions_apiserver::pkg::apis::apiextensions::v1::{
 };
 use api::names::NameRule;
 use api::printers::custom::printer_of;
-use api::table::{Custom as Said, FieldGetter, Resource, ScalePaths, Scope, Sub, Text, Verbs};
+use api::table::{CrdVersion as Said, FieldGetter, Resource, ScalePaths, Scope, Sub, Text, Verbs};
 use apiserver_model::catalog::Kind;
 use apiserver_model::catalog::converter::Converter;
 use apiserver_model::catalog::packed_schema::PackedSchema;
@@ -49,8 +49,8 @@ impl CrdKinds {
     }
 
     /// Builds the kinds, keeping their schemas compressed until they are used. The rows hold none.
-    pub(crate) fn deferred(definition: &CustomResourceDefinition) -> Result<Self, CrdError> {
-        Self::build(definition, deferred_kind)
+    pub(crate) fn with_lazy_schemas(definition: &CustomResourceDefinition) -> Result<Self, CrdError> {
+        Self::build(definition, lazy_schema_kind)
     }
 
     fn build(definition: &CustomResourceDefinition, kind: MakeKind) -> Result<Self, CrdError> {
@@ -69,7 +69,7 @@ impl CrdKinds {
         for version in versions.iter().filter(|version| !version.served) {
             unserved.push(made(version).or_else(|fault| {
                 version_errors.push(fault);
-                made(&schemaless(version))
+                made(&without_schema(version))
             })?);
         }
         Kind::link_versions(&[&served[..], &unserved].concat());
@@ -79,7 +79,7 @@ impl CrdKinds {
 
 /// Stands in for an unserved version that cannot be compiled. Without it the admission rules that name only this version
 /// would match nothing; with it they are shown all fields.
-fn schemaless(version: &CustomResourceDefinitionVersion) -> CustomResourceDefinitionVersion {
+fn without_schema(version: &CustomResourceDefinitionVersion) -> CustomResourceDefinitionVersion {
     let anything = JSONSchemaProps { x_kubernetes_preserve_unknown_fields: Some(true), ..Default::default() };
     let schema = Some(CustomResourceValidation { open_api_v3_schema: Some(anything) });
     CustomResourceDefinitionVersion { name: version.name.clone(), schema, ..Default::default() }
@@ -93,7 +93,7 @@ type MakeKind = fn(
     Option<Arc<Converter>>,
 ) -> Result<Kind, CrdError>;
 
-fn deferred_kind(
+fn lazy_schema_kind(
     definition: &CustomResourceDefinition,
     version: &CustomResourceDefinitionVersion,
     stored_as: Option<Arc<Kind>>,
@@ -108,13 +108,13 @@ fn deferred_kind(
     let load = move || {
         let mut schema = source.unpack();
         if preserves {
-            preserve_all(&mut schema);
+            disable_pruning(&mut schema);
         }
         schema
     };
     let unpruned = preserves.then(&load);
     let gvk = Gvk::new(&spec.group, &version.name, &spec.names.kind);
-    let custom = Custom::deferred(gvk, unpruned.as_ref().unwrap_or(schema), load)
+    let custom = Custom::new_lazy(gvk, unpruned.as_ref().unwrap_or(schema), load)
         .map_err(|error| CrdError::Schema { version: version.name.clone(), error })?;
     let row =
         row(definition, version, None).map_err(|error| CrdError::Path { version: version.name.clone(), error })?;
@@ -130,7 +130,7 @@ fn compiled_kind(
     let spec = &definition.spec;
     let schema = version.schema.as_ref().and_then(|schema| schema.open_api_v3_schema.as_ref());
     let mut unpruned = (spec.preserve_unknown_fields == Some(true)).then(|| schema.cloned().unwrap_or_default());
-    unpruned.iter_mut().for_each(preserve_all);
+    unpruned.iter_mut().for_each(disable_pruning);
     let custom = Custom::new(Gvk::new(&spec.group, &version.name, &spec.names.kind), unpruned.as_ref().or(schema))
         .map_err(|error| CrdError::Schema { version: version.name.clone(), error })?;
     let row =
@@ -140,14 +140,14 @@ fn compiled_kind(
 
 /// Turns off pruning in a schema. CRDs created as v1beta1 do not prune by default and need no schema, and old clusters
 /// still have them.
-fn preserve_all(schema: &mut JSONSchemaProps) {
+fn disable_pruning(schema: &mut JSONSchemaProps) {
     schema.x_kubernetes_preserve_unknown_fields = Some(true);
-    schema.properties.iter_mut().flat_map(|all| all.values_mut()).for_each(preserve_all);
+    schema.properties.iter_mut().flat_map(|all| all.values_mut()).for_each(disable_pruning);
     if let Some(JSONSchemaPropsOrArray::Schema(items)) = &mut schema.items {
-        preserve_all(items);
+        disable_pruning(items);
     }
     if let Some(JSONSchemaPropsOrBool::Schema(values)) = &mut schema.additional_properties {
-        preserve_all(values);
+        disable_pruning(values);
     }
 }
 
@@ -188,7 +188,7 @@ fn row(
         verbs: Verbs::Stored,
         delete_collection: true,
         subresources: subs.into_iter().flatten().collect(),
-        selectable: selectable(definition)?,
+        selectable: selectable_fields(definition)?,
         printer: Some(printer_of(version.additional_printer_columns.as_deref().unwrap_or_default())),
         deprecated: deprecated(definition, version),
         conversion: None,
@@ -203,7 +203,7 @@ fn row(
 
 /// Returns the selectable fields of all versions in one order, because they are read from objects in the storage
 /// version.
-fn selectable(definition: &CustomResourceDefinition) -> Result<Vec<(Text, FieldGetter)>, BadPath> {
+fn selectable_fields(definition: &CustomResourceDefinition) -> Result<Vec<(Text, FieldGetter)>, BadPath> {
     let mut found: Vec<(Text, FieldGetter)> = Vec::new();
     let mut seen = BTreeSet::new();
     for field in definition.spec.versions.iter().flat_map(|version| version.selectable_fields.iter().flatten()) {
@@ -235,7 +235,7 @@ fn deprecated(definition: &CustomResourceDefinition, version: &CustomResourceDef
 
 /// The discovery order: groups by name, and within a group the newest stable version, then beta, alpha and unnumbered
 /// ones.
-pub fn order(row: &Resource) -> (Text, Reverse<(u8, u64, u64)>, Text, Text) {
+pub fn discovery_sort_key(row: &Resource) -> (Text, Reverse<(u8, u64, u64)>, Text, Text) {
     (row.group.clone(), Reverse(version_rank(&row.version)), row.version.clone(), row.plural.clone())
 }
 
@@ -283,7 +283,7 @@ mod tests {
         let versions = [version("v1", false, "("), version("v2", true, "")];
         let spec = json!({"group": "a.io", "names": {"plural": "xs", "kind": "X"}, "versions": versions});
         let definition = serde_json::from_value(json!({"spec": spec})).expect("a definition");
-        let defined = CrdKinds::deferred(&definition).expect("v2 can be served");
+        let defined = CrdKinds::with_lazy_schemas(&definition).expect("v2 can be served");
         assert!(matches!(&defined.version_errors[..], [CrdError::Schema { version, .. }] if version == "v1"));
         let catalog = Catalog::builtin().with(&defined.served, &defined.unserved);
         let shown = catalog.versions(&defined.stored)[0].served(json!({"a": "b"}));
@@ -300,7 +300,8 @@ mod tests {
         let spec =
             json!({"group": "a.io", "names": names("taken"), "versions": [version("v1", false), version("v2", true)]});
         let definition = json!({"spec": spec, "status": {"acceptedNames": names("x")}});
-        let defined = CrdKinds::deferred(&serde_json::from_value(definition).expect("a definition")).expect("usable");
+        let defined =
+            CrdKinds::with_lazy_schemas(&serde_json::from_value(definition).expect("a definition")).expect("usable");
         assert_eq!(
             defined.stored.apply_current_schema(&json!({"apiVersion": "a.io/v1"})).expect("it changes")["a"],
             "v1"
@@ -318,7 +319,7 @@ mod tests {
                 "versions": [{"name": "v1", "served": true, "storage": true, "schema": schema}]});
             let definition = serde_json::from_value(json!({"spec": spec})).expect("a definition");
             let stored = json!({"apiVersion": "a.io/v1", "kind": "X", "a": [{"b": {"c": 1}}], "d": 2});
-            for build in [CrdKinds::new, CrdKinds::deferred] {
+            for build in [CrdKinds::new, CrdKinds::with_lazy_schemas] {
                 assert_eq!(build(&definition).expect("usable").stored.apply_current_schema(&stored), None);
             }
         }
@@ -330,7 +331,7 @@ mod tests {
         let version = CustomResourceDefinitionVersion { selectable_fields: Some(fields), ..Default::default() };
         let mut definition = CustomResourceDefinition::default();
         definition.spec.versions = vec![version; 2];
-        let found = selectable(&definition).expect("valid paths");
+        let found = selectable_fields(&definition).expect("valid paths");
         assert_eq!((found.len(), &*found[2].0), (50_000, "f2"));
     }
 }

@@ -21,7 +21,7 @@ use apiserver_model::catalog::{Catalog, Kind};
 use apiserver_rest::write::crd::{GROUP, PLURAL};
 use apiserver_rest::write::update::{Rules, Target};
 use apiserver_rest::write::{WriteContext, loopback};
-use apiserver_storage::cache::Handle;
+use apiserver_storage::cache::CachedObjectRef;
 use daemon::CancellationToken;
 use jiff::Timestamp;
 use serde_json::{Value, json};
@@ -37,7 +37,7 @@ const RETRY: Duration = Duration::from_millis(500);
 /// The name and UID of a CRD. One that was written directly to the store may have no UID.
 type Key = (String, String);
 /// Identifies the kinds built from a CRD: its key, its generation, and whether its names are accepted.
-type Identity = (Key, i64, bool);
+type CrdFingerprint = (Key, i64, bool);
 
 /// Provides the dependencies of the CRD controller.
 pub trait CrdContext: WriteContext {
@@ -95,7 +95,7 @@ struct Controller {
 /// The state of the CRDs of one API group.
 #[derive(Default)]
 struct Group {
-    defined: HashMap<Identity, Arc<CrdKinds>>,
+    defined: HashMap<CrdFingerprint, Arc<CrdKinds>>,
     /// The served kinds of `defined`, in the order of discovery.
     served: Vec<Arc<Kind>>,
     /// The message of each CRD's `NonStructuralSchema` condition, by generation.
@@ -123,10 +123,10 @@ impl Controller {
             plans.push((name, plan));
         }
         // Publish first, so that a kind is served by the time a client sees it as established.
-        self.publish().await?;
+        self.publish_catalog().await?;
         for (name, plan) in &plans {
             let deleted = plan.definitions.iter().filter(|definition| definition.metadata.deletion_timestamp.is_some());
-            for kinds in deleted.filter_map(|definition| self.groups[name].defined.get(&identity(definition))) {
+            for kinds in deleted.filter_map(|definition| self.groups[name].defined.get(&fingerprint(definition))) {
                 finalizer::reject_creates(&*self.api, &kinds.stored);
             }
         }
@@ -139,7 +139,7 @@ impl Controller {
                     written = written.and(write_status(&*self.api, definition, seen, status).await);
                 }
             }
-            self.remove(&name, &definitions);
+            self.finalize_deleted_crds(&name, &definitions);
             if written.is_ok() {
                 self.pending.remove(&name);
             }
@@ -150,7 +150,7 @@ impl Controller {
 
     /// Loads the caches first, so that a kind enters the catalog only once its objects can be read. The catalog follows
     /// immediately, so that a client that has read an object with a new schema also writes it with that schema.
-    async fn publish(&mut self) -> Result<(), ApiError> {
+    async fn publish_catalog(&mut self) -> Result<(), ApiError> {
         if self.is_published && self.api.has_loaded_crds() {
             return Ok(());
         }
@@ -163,25 +163,25 @@ impl Controller {
                 api.set_catalog(Arc::new(catalog));
             }
         };
-        self.api.caches().serve(stored, self.api.store(), exchange).await?;
+        self.api.caches().set_custom_kinds(stored, self.api.store(), exchange).await?;
         self.is_published = true;
         Ok(())
     }
 
     /// Starts the finalizers that are due in a group, and forgets the group if it has no CRDs.
-    fn remove(&mut self, name: &str, definitions: &[CustomResourceDefinition]) {
+    fn finalize_deleted_crds(&mut self, name: &str, definitions: &[CustomResourceDefinition]) {
         while self.removals.try_join_next().is_some() {}
         let Some(group) = self.groups.get_mut(name).filter(|_| !definitions.is_empty()) else {
             self.groups.remove(name);
             return;
         };
         group.removing.retain(|removed| definitions.iter().any(|d| key(d) == *removed));
-        for definition in definitions.iter().filter(|d| finalizer::is_due(d)) {
+        for definition in definitions.iter().filter(|d| finalizer::needs_finalizing(d)) {
             if group.removing.contains(&key(definition)) {
                 continue;
             }
             group.removing.push(key(definition));
-            let defined = group.defined.get(&identity(definition)).cloned();
+            let defined = group.defined.get(&fingerprint(definition)).cloned();
             self.removals.spawn(finalizer::run(self.api.clone(), definition.clone(), defined));
         }
     }
@@ -189,7 +189,7 @@ impl Controller {
 
 impl Group {
     /// Accepts names, and builds the kinds of the established CRDs.
-    fn plan(&mut self, api: &dyn CrdContext, (entries, mut definitions): summaries::Members, now: Timestamp) -> Plan {
+    fn plan(&mut self, api: &dyn CrdContext, (entries, mut definitions): summaries::GroupCrds, now: Timestamp) -> Plan {
         let (mut defined, mut changed) = (HashMap::new(), Vec::new());
         let mut checked = std::mem::take(&mut self.violations);
         for (at, entry) in entries.iter().enumerate() {
@@ -208,25 +208,26 @@ impl Group {
                 changed.push((at, seen));
             }
             self.violations.insert(generation, violations);
-            let established = names::is_true(definition.status.as_ref(), names::ESTABLISHED);
-            if let Some(found) =
-                established.then(|| self.of(api, definition, || whole.or_else(|| decode(entry)))).flatten()
+            let established = names::is_condition_true(definition.status.as_ref(), names::ESTABLISHED);
+            if let Some(found) = established
+                .then(|| self.build_or_reuse_kinds(api, definition, || whole.or_else(|| decode(entry))))
+                .flatten()
             {
-                defined.insert(identity(definition), found);
+                defined.insert(fingerprint(definition), found);
             }
         }
         let has_other_kinds =
             defined.len() != self.defined.len() || !defined.keys().all(|key| self.defined.contains_key(key));
         if has_other_kinds {
             self.served = defined.values().flat_map(|found| &found.served).cloned().collect();
-            self.served.sort_by_cached_key(|kind| kinds::order(&kind.row));
+            self.served.sort_by_cached_key(|kind| kinds::discovery_sort_key(&kind.row));
             self.defined = defined;
         }
         Plan { definitions, changed, has_other_kinds }
     }
 
     /// Returns the kinds of a CRD, reusing the previous ones if it is unchanged.
-    fn of(
+    fn build_or_reuse_kinds(
         &self,
         api: &dyn CrdContext,
         definition: &CustomResourceDefinition,
@@ -241,12 +242,12 @@ impl Group {
             );
             return None;
         }
-        if let Some(known) = self.defined.get(&identity(definition)) {
+        if let Some(known) = self.defined.get(&fingerprint(definition)) {
             return Some(known.clone());
         }
         let name = definition.metadata.name.as_deref().unwrap_or_default();
         let whole = CustomResourceDefinition { status: definition.status.clone(), ..whole()? };
-        match blocking::run_blocking(|| CrdKinds::deferred(&whole)) {
+        match blocking::run_blocking(|| CrdKinds::with_lazy_schemas(&whole)) {
             Ok(defined) => {
                 // Prepare OpenAPI now, since kubectl reads it before its first create. Skip this during startup.
                 if api.has_loaded_crds() {
@@ -270,7 +271,7 @@ impl Group {
 }
 
 /// Decodes a CRD with its schemas.
-fn decode(handle: &Handle) -> Option<CustomResourceDefinition> {
+fn decode(handle: &CachedObjectRef) -> Option<CustomResourceDefinition> {
     let entry = handle.entry();
     let log = |error: &_| tracing::error!(name = entry.name(), %error, "failed to decode CustomResourceDefinition");
     entry.typed().inspect_err(log).ok()
@@ -281,9 +282,9 @@ fn key(CustomResourceDefinition { metadata, .. }: &CustomResourceDefinition) -> 
 }
 
 /// Includes whether the names are accepted, because that can change without a new generation.
-fn identity(definition: &CustomResourceDefinition) -> Identity {
+fn fingerprint(definition: &CustomResourceDefinition) -> CrdFingerprint {
     let metadata = &definition.metadata;
-    let accepted = names::is_true(definition.status.as_ref(), names::ACCEPTED);
+    let accepted = names::is_condition_true(definition.status.as_ref(), names::NAMES_ACCEPTED);
     (key(definition), metadata.generation.unwrap_or_default(), accepted)
 }
 
@@ -295,7 +296,7 @@ async fn write_status(
     status: &names::Status,
 ) -> Result<(), ApiError> {
     let (seen, planned) = (json!(seen.and_then(|seen| seen.conditions)), json!(status.conditions));
-    change(api, definition, "status", Rules::Status, &|old| {
+    update_crd(api, definition, "status", Rules::Status, &|old| {
         let mut new = old.clone();
         new["status"]["acceptedNames"] = json!(status.accepted_names);
         new["status"]["conditions"] = conditions::merge(&seen, &planned, &old["status"]["conditions"]);
@@ -305,7 +306,7 @@ async fn write_status(
 }
 
 /// Changes a CRD as the server, unless it is gone. For a status write, `mutate` may be given the CRD without its schemas.
-async fn change(
+async fn update_crd(
     api: &dyn CrdContext,
     definition: &CustomResourceDefinition,
     subresource: &str,

@@ -8,16 +8,16 @@ use api::k8s_openapi::apiextensions_apiserver::pkg::apis::apiextensions::v1::{
 };
 use apiserver_rest::write::crd::set_condition;
 use jiff::Timestamp;
-use registry::kinds::custom_resource_definition::unusable_bundle;
+use registry::kinds::custom_resource_definition::placeholder_ca_bundle;
 
 pub const ESTABLISHED: &str = "Established";
-pub const ACCEPTED: &str = "NamesAccepted";
-const CONFORMANT: &str = "KubernetesAPIApprovalPolicyConformant";
+pub const NAMES_ACCEPTED: &str = "NamesAccepted";
+const APPROVAL_CONDITION: &str = "KubernetesAPIApprovalPolicyConformant";
 pub const APPROVED: &str = "api-approved.kubernetes.io";
 
 pub type Status = CustomResourceDefinitionStatus;
 
-pub fn is_true(status: Option<&Status>, kind: &str) -> bool {
+pub fn is_condition_true(status: Option<&Status>, kind: &str) -> bool {
     let conditions = status.and_then(|status| status.conditions.as_deref()).unwrap_or_default();
     conditions.iter().any(|condition| condition.type_ == kind && condition.status == "True")
 }
@@ -38,11 +38,11 @@ pub fn plan(definition: &CustomResourceDefinition, all: &[CustomResourceDefiniti
         None => ("True", "NoConflicts", "no conflicts found".to_owned()),
         Some((reason, message)) => ("False", reason, message),
     };
-    set_condition(conditions, ACCEPTED, accepted, now);
+    set_condition(conditions, NAMES_ACCEPTED, accepted, now);
     // An established CRD stays established.
-    if !is_true(Some(&before), ESTABLISHED) {
+    if !is_condition_true(Some(&before), ESTABLISHED) {
         let established = match conflict {
-            None if unusable_bundle(definition).is_some() => {
+            None if placeholder_ca_bundle(definition).is_some() => {
                 ("False", "InvalidCABundle", "The conversion webhook CABundle is invalid")
             }
             None => ("True", "InitialNamesAccepted", "the initial names have been accepted"),
@@ -50,8 +50,8 @@ pub fn plan(definition: &CustomResourceDefinition, all: &[CustomResourceDefiniti
         };
         set_condition(conditions, ESTABLISHED, (established.0, established.1, established.2.to_owned()), now);
     }
-    if let Some(approval) = approval(definition) {
-        set_condition(conditions, CONFORMANT, approval, now);
+    if let Some(approval) = approval_condition(definition) {
+        set_condition(conditions, APPROVAL_CONDITION, approval, now);
     }
     (after != before).then_some(after)
 }
@@ -95,7 +95,7 @@ fn accept_names(wanted: &Names, mut had: Names, others: &[&Names]) -> (Names, Op
     (had, conflict)
 }
 
-fn approval(definition: &CustomResourceDefinition) -> Option<(&'static str, &'static str, String)> {
+fn approval_condition(definition: &CustomResourceDefinition) -> Option<(&'static str, &'static str, String)> {
     let group = &definition.spec.group;
     let protected = ["k8s.io", "kubernetes.io"].iter().any(|d| group == d || group.ends_with(&format!(".{d}")));
     let given = definition.metadata.annotations.as_ref().and_then(|a| a.get(APPROVED)).filter(|_| protected)?;
@@ -125,7 +125,7 @@ mod tests {
         let now = "2026-01-01T00:00:00Z".parse().expect("a time");
         let mut first = definition("1", "foos", "Foo");
         let status = plan(&first, from_ref(&first), now).expect("a new status");
-        assert!(is_true(Some(&status), ESTABLISHED) && is_true(Some(&status), ACCEPTED));
+        assert!(is_condition_true(Some(&status), ESTABLISHED) && is_condition_true(Some(&status), NAMES_ACCEPTED));
         assert_eq!(status.accepted_names.as_ref().map(|n| n.plural.as_str()), Some("foos"));
         first.status = Some(status);
         assert_eq!(plan(&first, from_ref(&first), now), None, "nothing is left to do");
@@ -133,7 +133,7 @@ mod tests {
         let second = definition("2", "others", "Foo");
         let all = [first, second.clone()];
         let status = plan(&second, &all, now).expect("a new status");
-        assert!(!is_true(Some(&status), ESTABLISHED));
+        assert!(!is_condition_true(Some(&status), ESTABLISHED));
         let reasons: Vec<_> = status.conditions.iter().flatten().map(|c| c.reason.as_deref().unwrap_or("")).collect();
         assert_eq!(reasons, ["ListKindConflict", "NotAccepted"]);
         assert_eq!(status.accepted_names, Some(Names { plural: "others".to_owned(), ..Names::default() }));
@@ -144,7 +144,7 @@ mod tests {
         let mut of = definition("1", "foos", "Foo");
         of.spec.group = "a.k8s.io".to_owned();
         of.metadata.annotations = Some([(APPROVED.to_owned(), "unapproved, see https://a".to_owned())].into());
-        assert_eq!(approval(&of).map(|(status, ..)| status), Some("False"));
+        assert_eq!(approval_condition(&of).map(|(status, ..)| status), Some("False"));
     }
 
     #[test]

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use api::k8s_openapi::apiextensions_apiserver::pkg::apis::apiextensions::v1::CustomResourceDefinition;
-use apiserver_storage::cache::{Entry, Handle};
+use apiserver_storage::cache::{CachedObjectRef, Entry};
 use skim::{Fields, Skim};
 
 use super::names;
@@ -21,17 +21,17 @@ const SUMMARY: Fields = Fields::Except(&[
 ]);
 
 /// Cached CRDs, and their summaries in the same order.
-pub(super) type Members = (Vec<Handle>, Vec<CustomResourceDefinition>);
+pub(super) type GroupCrds = (Vec<CachedObjectRef>, Vec<CustomResourceDefinition>);
 
 /// Each cached CRD with its summary, in the order of the last update. `None` marks a decoding error, which has been
 /// logged.
 #[derive(Default)]
-pub struct CrdSummaries(Vec<(Handle, Option<Box<CustomResourceDefinition>>)>);
+pub struct CrdSummaries(Vec<(CachedObjectRef, Option<Box<CustomResourceDefinition>>)>);
 
 impl CrdSummaries {
     /// Replaces the entries, and returns the groups in which a CRD was added, changed or removed. It relies on the
     /// cache's order by name; entries in another order may be decoded again.
-    pub(crate) fn update(&mut self, entries: Vec<Handle>) -> BTreeSet<String> {
+    pub(crate) fn update(&mut self, entries: Vec<CachedObjectRef>) -> BTreeSet<String> {
         let mut before = std::mem::replace(&mut self.0, Vec::with_capacity(entries.len())).into_iter().peekable();
         let mut groups = BTreeSet::new();
         let mut changed =
@@ -52,13 +52,13 @@ impl CrdSummaries {
         groups
     }
 
-    pub(crate) fn iter(&self) -> impl Iterator<Item = (&Handle, &CustomResourceDefinition)> {
+    pub(crate) fn iter(&self) -> impl Iterator<Item = (&CachedObjectRef, &CustomResourceDefinition)> {
         self.0.iter().filter_map(|(entry, summary)| Some((entry, summary.as_deref()?)))
     }
 
     /// Returns the CRDs of each of these groups, even if it has none.
-    pub(super) fn in_groups(&self, groups: &BTreeSet<String>) -> BTreeMap<String, Members> {
-        let mut found: BTreeMap<_, _> = groups.iter().map(|group| (group.clone(), Members::default())).collect();
+    pub(super) fn in_groups(&self, groups: &BTreeSet<String>) -> BTreeMap<String, GroupCrds> {
+        let mut found: BTreeMap<_, _> = groups.iter().map(|group| (group.clone(), GroupCrds::default())).collect();
         for (entry, summary) in self.iter() {
             if let Some((entries, summaries)) = found.get_mut(&summary.spec.group) {
                 entries.push(entry.clone());

@@ -34,7 +34,7 @@ pub struct StoredChange<'a> {
 ///
 /// A controller finishes a deletion that waits for dependents, a finalizer or a grace period. If that write is hidden,
 /// the deletion gets an entry of the user who requested it. Such entries are out of order.
-pub fn entries<'a>(
+pub fn timeline_entries<'a>(
     changes: impl Iterator<Item = &'a StoredChange<'a>>,
     shows_controllers: bool,
 ) -> impl Iterator<Item = (u64, Value)> {
@@ -48,7 +48,7 @@ pub fn entries<'a>(
                 None
             }
             Some(entry) if entry["operation"] != "Updated" => {
-                hidden_deletions.remove(&object).and_then(|deletion| deletion.completion_of(entry))
+                hidden_deletions.remove(&object).and_then(|deletion| deletion.deletion_entry_for(entry))
             }
             _ => None,
         };
@@ -83,7 +83,7 @@ impl<'a> StoredChange<'a> {
     }
 
     /// Returns the entry of this deletion, if `request` started it.
-    fn completion_of(&self, request: &Value) -> Option<(u64, Value)> {
+    fn deletion_entry_for(&self, request: &Value) -> Option<(u64, Value)> {
         let mut entry = (request["operation"] == "Terminating").then(|| request.clone())?;
         entry["operation"] = "Deleted".into();
         entry["time"] = meta::format_time(Timestamp::from_second(self.time).ok()?).into();
@@ -136,7 +136,7 @@ impl<'a> StoredChange<'a> {
 
     fn tracked(&self, object: Value) -> Value {
         let mut object = self.kind.served(object);
-        content::strip(&mut object, content::omits_status(self.kind.storage_kind()));
+        content::strip_untracked(&mut object, content::omits_status(self.kind.storage_kind()));
         object
     }
 }
@@ -195,8 +195,8 @@ mod tests {
             ["4", "Deleted", "a", "ann"],
             ["1", "Terminating", "a", "ann"],
         ]);
-        assert_eq!(Value::from_iter(entries(changes.iter().rev(), false).map(line)), expected);
-        assert_eq!(entries(changes.iter().rev(), true).count(), changes.len());
+        assert_eq!(Value::from_iter(timeline_entries(changes.iter().rev(), false).map(line)), expected);
+        assert_eq!(timeline_entries(changes.iter().rev(), true).count(), changes.len());
     }
 
     #[test]

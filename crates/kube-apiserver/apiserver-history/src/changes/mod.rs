@@ -20,7 +20,7 @@ use jiff::Timestamp;
 use serde_json::json;
 
 use crate::recorder::Recorder;
-use scan::{Scan, Source};
+use scan::{ReadableResource, Scan};
 
 const DEFAULT_LIMIT: usize = 500;
 const MAX_LIMIT: usize = 5000;
@@ -33,21 +33,21 @@ pub fn is_timeline(info: &RequestInfo) -> bool {
 }
 
 /// Returns the encoded Timeline. Resources that the user may not read affect neither its entries nor its warnings.
-pub async fn read(
+pub async fn read_timeline(
     recorder: &Recorder,
     listers: &dyn Listers,
     authorizer: &Authorizer,
     request: &Request,
 ) -> Result<Vec<u8>, ApiError> {
     let (namespace, now) = (request.info.namespace.as_str(), Timestamp::now().as_second());
-    let limit = positive(request, "limit")?.map_or(DEFAULT_LIMIT, |limit| (limit as usize).min(MAX_LIMIT));
-    let cutoff = recorder.flags.cutoff(now).max(now - positive(request, "sinceSeconds")?.unwrap_or(now));
+    let limit = positive_parameter(request, "limit")?.map_or(DEFAULT_LIMIT, |limit| (limit as usize).min(MAX_LIMIT));
+    let cutoff = recorder.flags.cutoff(now).max(now - positive_parameter(request, "sinceSeconds")?.unwrap_or(now));
     let shows_controllers = request.query.boolean("controllers");
     let [excluded, namespaces] = ["exclude", "inNamespace"].map(|name| BTreeSet::from_iter(request.query.all(name)));
 
     listers.check_crds_loaded()?;
     let _permit = recorder.reads.acquire().await.map_err(ApiError::internal)?;
-    let revision = listers.caches().fresh().await?;
+    let revision = listers.caches().wait_until_fresh().await?;
     let is_flushed = recorder.flush(listers, &|c| namespace.is_empty() || c.event.entry.namespace() == namespace).await;
     let created = match namespace {
         "" => 0,
@@ -62,15 +62,16 @@ pub async fn read(
         segments.retain(|(namespace, _), _| namespaces.is_empty() || namespaces.contains(namespace.as_str()));
         // An earlier namespace of the same name may have belonged to another tenant.
         let first = if created == 0 || may_read(authorizer, request, &kind, "").await { 0 } else { created };
-        sources.push(Source { kind, segments, revisions: first..=revision });
+        sources.push(ReadableResource { kind, segments, revisions: first..=revision });
     }
-    let Scan { changes, mut warnings } = scan::read(&recorder.store, &sources, cutoff, shows_controllers).await?;
+    let Scan { changes, mut warnings } =
+        scan::read_changes(&recorder.store, &sources, cutoff, shows_controllers).await?;
     if !is_flushed {
         warnings.insert("the latest changes could not be stored; see the API server log");
     }
     Ok(blocking::run_blocking(|| {
         let (mut entries, mut bytes) = (Vec::new(), 0);
-        for (revision, entry) in entry::entries(changes.values().rev(), shows_controllers) {
+        for (revision, entry) in entry::timeline_entries(changes.values().rev(), shows_controllers) {
             if entries.len() == limit || bytes > MAX_RESPONSE_BYTES {
                 warnings.insert("the timeline is longer than the limit; the oldest changes are left out");
                 break;
@@ -94,7 +95,7 @@ pub async fn read(
     }))
 }
 
-fn positive(request: &Request, parameter: &str) -> Result<Option<i64>, ApiError> {
+fn positive_parameter(request: &Request, parameter: &str) -> Result<Option<i64>, ApiError> {
     match request.query.integer(parameter)? {
         Some(..=0) => Err(ApiError::bad_request(format!("{parameter} must be greater than 0"))),
         value => Ok(value),
@@ -105,7 +106,7 @@ fn positive(request: &Request, parameter: &str) -> Result<Option<i64>, ApiError>
 fn kinds_by_path(catalog: &Catalog) -> BTreeMap<String, Arc<Kind>> {
     let rows = catalog.table.rows().iter().filter(|row| row.verbs == Verbs::Stored);
     let served = rows.filter_map(|row| catalog.find(&row.group, &row.version, &row.plural).cloned());
-    served.chain(catalog.stored()).map(|kind| (kind.storage_path.clone(), kind)).collect()
+    served.chain(catalog.stored_kinds()).map(|kind| (kind.storage_path.clone(), kind)).collect()
 }
 
 async fn may_read(authorizer: &Authorizer, request: &Request, kind: &Kind, namespace: &str) -> bool {

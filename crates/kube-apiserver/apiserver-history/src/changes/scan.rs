@@ -23,7 +23,7 @@ const RECORD_OVERHEAD: usize = 512;
 pub type Segments = BTreeMap<(String, bool), Vec<SegmentId>>;
 
 /// A resource that the user may read.
-pub struct Source {
+pub struct ReadableResource {
     pub kind: Arc<Kind>,
     pub segments: Segments,
     pub revisions: RangeInclusive<u64>,
@@ -54,7 +54,7 @@ pub async fn list(store: &HistoryStore, namespace: &str, cutoff: i64) -> Result<
 
 /// Orders segments newest first, taking turns between resources and between their streams. At the bounds, pod churn
 /// then hides only older changes of pods.
-fn reading_order(sources: &[Source]) -> Vec<(&Source, key::Stream<'_>, SegmentId)> {
+fn reading_order(sources: &[ReadableResource]) -> Vec<(&ReadableResource, key::Stream<'_>, SegmentId)> {
     let mut all = Vec::new();
     for source in sources {
         let mut segments = Vec::new();
@@ -70,9 +70,9 @@ fn reading_order(sources: &[Source]) -> Vec<(&Source, key::Stream<'_>, SegmentId
 }
 
 /// Reads the changes since `cutoff`. Unless `shows_controllers`, it keeps no objects of the control plane's writes.
-pub async fn read<'a>(
+pub async fn read_changes<'a>(
     store: &HistoryStore,
-    sources: &'a [Source],
+    sources: &'a [ReadableResource],
     cutoff: i64,
     shows_controllers: bool,
 ) -> Result<Scan<'a>, Error> {
@@ -92,7 +92,7 @@ pub async fn read<'a>(
         let decoded = blocking::run_blocking(|| {
             let plain = segment::inflate(&segment?)?;
             // Read in reverse: author records come last, and the author decides whether a change's objects are kept.
-            for record in segment::records(&plain, |_| true)?.into_iter().rev() {
+            for record in segment::parse_records(&plain, |_| true)?.into_iter().rev() {
                 if record.time >= cutoff && source.revisions.contains(&record.revision) {
                     let key = (record.revision, stream.resource, stream.namespace, record.name.to_owned());
                     let new = || StoredChange::new(&source.kind, stream.namespace, &record);
@@ -126,7 +126,7 @@ mod tests {
             let ids = Vec::from_iter(batches.clone().map(|batch| SegmentId { batch, ..SegmentId::default() }));
             ((namespace.to_string(), false), ids)
         };
-        let source = |plural: &str, streams: &[(&str, RangeInclusive<u64>)]| Source {
+        let source = |plural: &str, streams: &[(&str, RangeInclusive<u64>)]| ReadableResource {
             kind: catalog.find("", "v1", plural).expect("built in").clone(),
             segments: streams.iter().map(stream).collect(),
             revisions: 0..=0,

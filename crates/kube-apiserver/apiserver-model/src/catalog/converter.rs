@@ -51,8 +51,11 @@ impl Converter {
                 let left = &objects[converted.len()..];
                 let texts = encode_batch(left);
                 let sent = &left[..texts.len()];
-                converted
-                    .extend(self.call_webhook(api, row, sent, &texts).await.map_err(|failure| failure.of(&sent[0]))?);
+                converted.extend(
+                    self.call_webhook(api, row, sent, &texts)
+                        .await
+                        .map_err(|failure| failure.into_api_error(&sent[0]))?,
+                );
             }
             Ok(converted)
         })
@@ -91,7 +94,7 @@ enum Failure {
 }
 
 impl Failure {
-    fn of(self, object: &Value) -> ApiError {
+    fn into_api_error(self, object: &Value) -> ApiError {
         let text = |field: &str| object[field].as_str().unwrap_or_default();
         let what = format!("conversion webhook for {}, Kind={}", text("apiVersion"), text("kind"));
         let message = match self {

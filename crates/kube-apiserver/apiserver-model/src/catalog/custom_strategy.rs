@@ -25,10 +25,10 @@ pub struct CustomStrategy {
 impl CustomStrategy {
     pub fn new(row: &Resource, custom: Arc<Custom>) -> Self {
         let scale = row.custom.as_ref().and_then(|of| of.scale.clone());
-        Self { custom, has_status: row.has(Sub::Status), scale, is_terminating: AtomicBool::new(false) }
+        Self { custom, has_status: row.has_subresource(Sub::Status), scale, is_terminating: AtomicBool::new(false) }
     }
 
-    pub fn close(&self) {
+    pub fn mark_terminating(&self) {
         self.is_terminating.store(true, Ordering::Release);
     }
 
@@ -39,7 +39,7 @@ impl CustomStrategy {
     /// Validates small objects on the async worker, within a small CEL budget, to avoid the cost of `block_in_place`.
     /// After an error or beyond that budget, the full validation decides.
     fn validate(&self, new: &Value, old: Option<&Value>) -> ErrorList {
-        if self.custom.is_quickly_valid(new, old) {
+        if self.custom.is_valid_within_budget(new, old) {
             ErrorList::new()
         } else {
             run_blocking(|| self.custom.validate(new, old))
@@ -47,7 +47,7 @@ impl CustomStrategy {
     }
 
     /// Validates the changed fields that the scale subresource reads, because their values must fit into a Scale.
-    fn and_scale(&self, mut errors: ErrorList, new: &Value, old: &Value) -> ErrorList {
+    fn add_scale_errors(&self, mut errors: ErrorList, new: &Value, old: &Value) -> ErrorList {
         let Some(paths) = &self.scale else { return errors };
         let mut check = |path: &JsonPath, fault: fn(&Value, &str) -> Option<String>| {
             let Some(value) = path.first(new).filter(|value| !value.is_null() && Some(*value) != path.first(old))
@@ -59,8 +59,8 @@ impl CustomStrategy {
                 .into_iter()
                 .for_each(|why| errors.push(field::Error::invalid(&Path::new(&at), value.clone(), &why)));
         };
-        check(&paths.spec, replicas_fault);
-        check(&paths.status, replicas_fault);
+        check(&paths.spec, replicas_error);
+        check(&paths.status, replicas_error);
         paths
             .selector
             .iter()
@@ -71,11 +71,11 @@ impl CustomStrategy {
 
 /// Restores all fields except `status` and `managedFields`, copying only those that differ.
 fn keep_all_but_status(new: &mut Value, old: &Value) {
-    restore(new, old, &["metadata", "status"]);
-    restore(&mut new["metadata"], &old["metadata"], &["managedFields"]);
+    restore_fields_except(new, old, &["metadata", "status"]);
+    restore_fields_except(&mut new["metadata"], &old["metadata"], &["managedFields"]);
 }
 
-fn restore(new: &mut Value, old: &Value, except: &[&str]) {
+fn restore_fields_except(new: &mut Value, old: &Value, except: &[&str]) {
     let (Value::Object(new), Value::Object(old)) = (&mut *new, old) else { return new.clone_from(old) };
     new.retain(|name, value| except.contains(&name.as_str()) || old.get(name) == Some(value));
     for (name, value) in old.iter().filter(|(name, _)| !except.contains(&name.as_str())) {
@@ -85,7 +85,7 @@ fn restore(new: &mut Value, old: &Value, except: &[&str]) {
     }
 }
 
-fn replicas_fault(value: &Value, path: &str) -> Option<String> {
+fn replicas_error(value: &Value, path: &str) -> Option<String> {
     match value.as_i64() {
         None => Some(mistyped(value, path, "int64")),
         Some(..0) => Some("should be a non-negative integer".to_owned()),
@@ -105,7 +105,7 @@ impl Erased for CustomStrategy {
 
     fn prepare_create(&self, object: &mut Value, _: &Context, decoded: &mut Decoded) -> Result<(), Error> {
         if self.has_status {
-            meta::copy(object, &Value::Null, "status");
+            meta::copy_field(object, &Value::Null, "status");
             // A status may have a default, such as a Gateway's Pending conditions.
             self.fill_defaults(object, decoded)?;
         }
@@ -116,7 +116,7 @@ impl Erased for CustomStrategy {
         if ctx.status {
             keep_all_but_status(new, old);
         } else if self.has_status {
-            meta::copy(new, old, "status");
+            meta::copy_field(new, old, "status");
         }
         Ok(())
     }
@@ -127,11 +127,11 @@ impl Erased for CustomStrategy {
             new = Cow::Owned(crate::object::copy_fields(&new, |part| part != "status"));
         }
         let errors = match old.filter(|_| ctx.status) {
-            Some(old) if self.custom.is_status_quickly_valid(&new, old) => ErrorList::new(),
+            Some(old) if self.custom.is_status_valid_within_budget(&new, old) => ErrorList::new(),
             Some(old) => run_blocking(|| self.custom.validate_status(&new, old)),
             None => self.validate(&new, old),
         };
-        Ok((self.and_scale(errors, &new, old.unwrap_or(&Value::Null)), Vec::new()))
+        Ok((self.add_scale_errors(errors, &new, old.unwrap_or(&Value::Null)), Vec::new()))
     }
 
     fn flags(&self) -> Flags {

@@ -8,7 +8,7 @@ use bytes::Bytes;
 use features::Version;
 use parking_lot::Mutex;
 use schema::Schemas;
-use schema::openapi::{self, Release, V2Encoding, V2Fragment, V2Pieces};
+use schema::openapi::{self, ChunkedV2Document, Release, V2Encoding, V2Fragment};
 use serde_json::Value;
 
 use super::packed_document::{COMMA, Fragment, PackedDocument};
@@ -59,7 +59,7 @@ pub struct OpenApiV2 {
     /// The OpenAPI documents of aggregated API servers.
     others: Vec<Arc<openapi::AggregatedSpec>>,
     /// The JSON document, then the protobuf one.
-    pieces: [OnceLock<V2Pieces>; 2],
+    pieces: [OnceLock<ChunkedV2Document>; 2],
 }
 
 /// The schema of a custom resource in one version, and its OpenAPI fragments. They are freed with the kind.
@@ -105,15 +105,15 @@ struct RenderCache {
 }
 
 /// The resources of a table, split into built-in and custom ones.
-struct Sources<'a> {
+struct RowsByOrigin<'a> {
     builtin: Rows,
     custom_kinds: Vec<&'a Kind>,
 }
 
 impl DocumentInputs {
-    fn sources(&self, table: &Table) -> Sources<'_> {
+    fn rows_by_origin(&self, table: &Table) -> RowsByOrigin<'_> {
         let kinds: HashMap<_, _> = self.custom_kinds.iter().map(|kind| (Arc::as_ptr(&kind.row), &**kind)).collect();
-        let mut sources = Sources { builtin: Vec::new(), custom_kinds: Vec::new() };
+        let mut sources = RowsByOrigin { builtin: Vec::new(), custom_kinds: Vec::new() };
         for row in table.rows() {
             match kinds.get(&Arc::as_ptr(row)) {
                 Some(kind) => sources.custom_kinds.push(kind),
@@ -125,10 +125,10 @@ impl DocumentInputs {
 
     /// Returns the v3 document of a group version that has only custom resources.
     fn custom_v3(&self, builtin: &[Arc<Resource>], custom_kinds: &[&Kind]) -> PackedDocument {
-        let has_scale = custom_kinds.iter().any(|kind| kind.row.has(Sub::Scale));
+        let has_scale = custom_kinds.iter().any(|kind| kind.row.has_subresource(Sub::Scale));
         let render = || {
             let table = Table::from_shared(builtin.to_vec());
-            let frame = Release(&release_name(self.version)).v3_frame(Schemas::builtin(), &table, has_scale);
+            let frame = Release(&release_name(self.version)).v3_common_parts(Schemas::builtin(), &table, has_scale);
             Arc::new(frame.map(|json| Fragment::new(&json)))
         };
         let frame = self.render_cache.lock().v3_frames[usize::from(has_scale)].get_or_insert_with(render).clone();
@@ -158,7 +158,7 @@ fn row_with_schema(kind: &Kind) -> Arc<Resource> {
     let Some((schema, custom)) = kind.documents.schema.as_ref().zip(kind.row.custom.as_deref()) else {
         return kind.row.clone();
     };
-    let custom = api::table::Custom { schema: Some(schema.value()), ..custom.clone() };
+    let custom = api::table::CrdVersion { schema: Some(schema.value()), ..custom.clone() };
     Arc::new(Resource { custom: Some(Arc::new(custom)), ..Resource::clone(&kind.row) })
 }
 
@@ -181,7 +181,7 @@ impl Documents {
     }
 
     /// Returns the documents of a catalog that adds `custom_kinds`. Frees those of all other custom resources.
-    pub(super) fn with(&self, custom_kinds: &[Arc<Kind>]) -> Self {
+    pub(super) fn with_custom_kinds(&self, custom_kinds: &[Arc<Kind>]) -> Self {
         let custom_kinds: Arc<[_]> = self.shared.custom_kinds.iter().chain(custom_kinds).cloned().collect();
         let v3 = &mut self.shared.render_cache.lock().v3;
         if !v3.is_empty() {
@@ -204,7 +204,7 @@ impl Documents {
     /// Returns the OpenAPI v3 index and the documents by path, generating them on first use.
     pub fn packed_v3(&self, catalog: &Catalog) -> &(Document, HashMap<String, PackedDocument>) {
         get_or_render(&self.packed_v3, || {
-            let Sources { builtin, custom_kinds } = self.shared.sources(&catalog.table);
+            let RowsByOrigin { builtin, custom_kinds } = self.shared.rows_by_origin(&catalog.table);
             let mut versions: BTreeMap<(&str, &str), Vec<&Kind>> =
                 builtin.iter().map(|row| ((&*row.group, &*row.version), Vec::new())).collect();
             for kind in custom_kinds {
@@ -267,17 +267,17 @@ fn get_or_render<T>(document: &OnceLock<T>, make: impl FnOnce() -> T) -> &T {
 
 impl OpenApiV2 {
     /// Returns the document as protobuf or JSON, in shared fragments. Only those of new custom resources are rendered.
-    pub fn pieces(&self, table: &Table, protobuf: bool) -> &V2Pieces {
+    pub fn encoded_fragments(&self, table: &Table, protobuf: bool) -> &ChunkedV2Document {
         let (at, encoding) = (usize::from(protobuf), encoding(protobuf));
         get_or_render(&self.pieces[at], || {
-            let Sources { builtin, custom_kinds } = self.shared.sources(table);
+            let RowsByOrigin { builtin, custom_kinds } = self.shared.rows_by_origin(table);
             let builtin = self.shared.builtin_v2(builtin, protobuf);
             let render = |kind| V2Fragment::of_custom(encoding, Schemas::builtin(), &row_with_schema(kind));
             let custom_kinds =
                 custom_kinds.into_iter().rev().map(|kind| kind.documents.v2[at].get_or_init(|| render(kind)));
             let others: Vec<_> = self.others.iter().map(|other| V2Fragment::of_aggregated(encoding, other)).collect();
             let fragments: Vec<_> = std::iter::once(&*builtin).chain(custom_kinds).chain(&others).collect();
-            Release(&release_name(self.shared.version)).v2_pieces(encoding, &fragments)
+            Release(&release_name(self.shared.version)).assemble_v2(encoding, &fragments)
         })
     }
 }

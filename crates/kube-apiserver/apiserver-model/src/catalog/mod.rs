@@ -75,7 +75,7 @@ impl Kind {
     }
 
     /// Returns the given version of this kind, if it has several.
-    pub fn sibling(&self, api_version: &str) -> Option<Arc<Kind>> {
+    pub fn in_api_version(&self, api_version: &str) -> Option<Arc<Kind>> {
         self.siblings.get()?.iter().filter_map(Weak::upgrade).find(|kind| kind.row.api_version() == api_version)
     }
 }
@@ -161,15 +161,15 @@ impl Kind {
     pub fn apply_current_schema(&self, stored: &Value) -> Option<Value> {
         let custom = self.custom.as_ref()?;
         let same_version = stored["apiVersion"] == *self.row.api_version();
-        if same_version && stored["kind"] == *self.row.kind && custom.is_current(stored) {
+        if same_version && stored["kind"] == *self.row.kind && custom.is_pruned_and_defaulted(stored) {
             return None;
         }
         let own = stored["apiVersion"].as_str().filter(|_| !same_version);
-        let own = own.and_then(|own| self.sibling(own)?.custom.clone());
+        let own = own.and_then(|own| self.in_api_version(own)?.custom.clone());
         if !same_version && self.converter.is_some() {
-            return own.map(|own| own.refreshed(stored)).filter(|object| object != stored);
+            return own.map(|own| own.prune_and_default(stored)).filter(|object| object != stored);
         }
-        let mut object = own.as_ref().unwrap_or(custom).refreshed(stored);
+        let mut object = own.as_ref().unwrap_or(custom).prune_and_default(stored);
         if own.is_some() {
             custom.prune(&mut object);
         }
@@ -190,7 +190,7 @@ impl Kind {
         self.custom.is_none() && !self.row.namespaced() && !is_of_nodes
     }
 
-    pub fn unreadable(&self, key: &str) -> api::ApiError {
+    pub fn unreadable_error(&self, key: &str) -> api::ApiError {
         let resource = self.row.group_resource();
         api::ApiError::internal(format!(
             "{resource} {key:?} is stored and cannot be read; see the API server log for the cause"
@@ -208,7 +208,7 @@ impl Kind {
 
     /// Returns the storage version if writes are validated in it. Custom resources are validated in the version of the
     /// request.
-    pub fn validated_as(&self) -> Option<&Kind> {
+    pub fn validation_kind(&self) -> Option<&Kind> {
         self.stored_as.as_ref().filter(|_| self.custom.is_none()).map(|(stored_as, _)| &**stored_as)
     }
 
@@ -245,13 +245,13 @@ impl Kind {
         }
     }
 
-    /// Like [`Self::to_served_version`], for an encoded object.
+    /// Like [`Self::served`], for an encoded object.
     pub fn served_bytes(&self, stored: &Bytes) -> Bytes {
         if !self.converts_locally() {
             return stored.clone();
         }
         let value: Value = serde_json::from_slice(stored).unwrap_or_default();
-        object::served(&self.served(value))
+        object::encode_served(&self.served(value))
     }
 
     pub fn is(&self, group: &str, plural: &str) -> bool {
@@ -293,7 +293,7 @@ impl Catalog {
     }
 
     /// Returns the catalog of the kinds that `features` serve without `--runtime-config`.
-    pub fn of(features: Features) -> Self {
+    pub fn for_features(features: Features) -> Self {
         Self::new(
             Table::new(api::resources::all_in(features.version()).into_iter().chain(api::resources::gated(features))),
             features,
@@ -321,7 +321,7 @@ impl Catalog {
 
     /// Stops serving the kinds that `is_disabled` selects. They stay among the [stored](Self::stored_kinds) kinds.
     #[must_use]
-    pub fn without(mut self, is_disabled: impl Fn(&Resource) -> bool) -> Self {
+    pub fn without_disabled(mut self, is_disabled: impl Fn(&Resource) -> bool) -> Self {
         for kinds in self.by_plural.values_mut() {
             self.disabled.extend(kinds.extract_if(.., |kind| is_disabled(&kind.row)));
         }
@@ -344,7 +344,7 @@ impl Catalog {
         let disabled = self.disabled.clone();
         Self {
             table,
-            documents: self.documents.with(custom_kinds),
+            documents: self.documents.with_custom_kinds(custom_kinds),
             features: self.features,
             by_plural,
             versions,
@@ -368,7 +368,7 @@ impl Catalog {
     }
 
     /// Returns every stored kind, in its storage version.
-    pub fn stored(&self) -> impl Iterator<Item = Arc<Kind>> + '_ {
+    pub fn stored_kinds(&self) -> impl Iterator<Item = Arc<Kind>> + '_ {
         self.by_plural
             .values()
             .flatten()
@@ -418,7 +418,7 @@ mod tests {
     #[test]
     fn no_two_kinds_share_a_place() {
         let catalog = Catalog::builtin();
-        let mut paths: Vec<_> = catalog.stored().map(|k| k.storage_path.clone()).collect();
+        let mut paths: Vec<_> = catalog.stored_kinds().map(|k| k.storage_path.clone()).collect();
         let all = paths.len();
         paths.sort();
         paths.dedup();

@@ -16,20 +16,20 @@ impl ResetFields {
     pub fn of(row: &Resource) -> Self {
         let main: &[&str] = if row.custom.is_none() && row.kind == "CertificateSigningRequest" {
             &["spec", "status"]
-        } else if row.has(Sub::Status) {
+        } else if row.has_subresource(Sub::Status) {
             &["status"]
         } else {
             &[]
         };
         Self {
             main: main.iter().copied().collect(),
-            subresources: row.subresources.iter().map(|sub| (*sub, reset_by(row, *sub))).collect(),
+            subresources: row.subresources.iter().map(|sub| (*sub, fields_reset_by(row, *sub))).collect(),
             none: FieldSet::default(),
         }
     }
 
     /// Returns the fields that a write to `subresource` cannot change.
-    pub fn at(&self, subresource: &str) -> &FieldSet {
+    pub fn for_subresource(&self, subresource: &str) -> &FieldSet {
         if subresource.is_empty() {
             return &self.main;
         }
@@ -37,7 +37,7 @@ impl ResetFields {
     }
 }
 
-fn reset_by(row: &Resource, sub: Sub) -> FieldSet {
+fn fields_reset_by(row: &Resource, sub: Sub) -> FieldSet {
     match sub {
         Sub::Status => reset_by_status(row).iter().copied().collect(),
         Sub::Approval => FieldSet::from_iter(["spec", "status.certificate"]),

@@ -37,12 +37,12 @@ struct File {
     _api_version: IgnoredAny,
     #[serde(default, rename = "kind")]
     _kind: IgnoredAny,
-    egress_selections: Option<Vec<Selection>>,
+    egress_selections: Option<Vec<EgressSelection>>,
 }
 
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
-struct Selection {
+struct EgressSelection {
     name: String,
     connection: Connection,
 }
@@ -89,20 +89,20 @@ pub(super) fn read(path: &Path) -> anyhow::Result<BTreeMap<Network, Route>> {
 
 fn validate(file: File) -> anyhow::Result<BTreeMap<Network, Route>> {
     let mut routes = BTreeMap::new();
-    for Selection { name, connection } in file.egress_selections.unwrap_or_default() {
+    for EgressSelection { name, connection } in file.egress_selections.unwrap_or_default() {
         let network = match name.to_ascii_lowercase().as_str() {
             "controlplane" | "master" => Network::ControlPlane,
             "cluster" => Network::Cluster,
             "etcd" => Network::Etcd,
             _ => bail!("egress selection {name:?}: name must be cluster, controlplane or etcd"),
         };
-        let route = route(connection).with_context(|| format!("egress selection {name:?}"))?;
+        let route = parse_route(connection).with_context(|| format!("egress selection {name:?}"))?;
         ensure!(routes.insert(network, route).is_none(), "duplicate egress selection {name:?}");
     }
     Ok(routes)
 }
 
-fn route(Connection { proxy_protocol, transport }: Connection) -> anyhow::Result<Route> {
+fn parse_route(Connection { proxy_protocol, transport }: Connection) -> anyhow::Result<Route> {
     let Transport { tcp, uds } = transport.unwrap_or_default();
     ensure!(uds.as_ref().is_none_or(|uds| !uds.uds_name.is_empty()), "udsName must not be empty");
     Ok(match (proxy_protocol.as_str(), tcp, uds.map(|uds| crate::unix_socket::path(&uds.uds_name))) {

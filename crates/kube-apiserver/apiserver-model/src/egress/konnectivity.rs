@@ -81,7 +81,7 @@ pub(super) struct Tunnel {
 }
 
 impl Tunnel {
-    pub(super) async fn request(socket: &Path, address: &str) -> Result<Self, String> {
+    pub(super) async fn send_dial_request(socket: &Path, address: &str) -> Result<Self, String> {
         let random = rand::random_range(1..i64::MAX);
         let dial = DialRequest { protocol: "tcp".to_owned(), address: address.to_owned(), random };
         let (outgoing, mut queued) = mpsc::channel(QUEUED_PACKETS);
@@ -93,13 +93,13 @@ impl Tunnel {
         grpc.ready().await.map_err(|error| error.to_string())?;
         let path = PathAndQuery::from_static("/ProxyService/Proxy");
         let response = grpc.streaming(packets, path, tonic_prost::ProstCodec::default()).await;
-        Ok(Self { random, outgoing, incoming: response.map_err(describe)?.into_inner() })
+        Ok(Self { random, outgoing, incoming: response.map_err(status_message)?.into_inner() })
     }
 
     /// Waits for the dial response, then relays the returned stream in a task that ends with either side.
     pub(super) async fn open(mut self) -> Result<DuplexStream, String> {
         let response = loop {
-            match self.incoming.message().await.map_err(describe)?.ok_or("tunnel closed")? {
+            match self.incoming.message().await.map_err(status_message)?.ok_or("tunnel closed")? {
                 Packet { dial_response: Some(response), .. } if response.random == self.random => break response,
                 Packet { close_dial: Some(()), .. } => return Err("dial closed".to_owned()),
                 _ => {}
@@ -144,6 +144,6 @@ impl Tunnel {
     }
 }
 
-fn describe(status: Status) -> String {
+fn status_message(status: Status) -> String {
     status.message().to_owned()
 }

@@ -53,13 +53,13 @@ impl Egress {
     }
 
     /// Returns the dialer of a network that the configuration names.
-    pub fn configured(&self, network: Network) -> Option<Dialer> {
+    pub fn configured_dialer(&self, network: Network) -> Option<Dialer> {
         self.0.get(&network).cloned()
     }
 
     /// Returns the network's dialer, which is direct unless configured otherwise.
     pub fn dialer(&self, network: Network) -> Dialer {
-        self.configured(network).unwrap_or_default()
+        self.configured_dialer(network).unwrap_or_default()
     }
 }
 
@@ -76,7 +76,7 @@ impl Dialer {
     pub fn dial<'a>(&'a self, host: &'a str, port: u16) -> BoxFuture<'a, io::Result<Stream>> {
         match &self.0 {
             Some(proxy) => Box::pin(proxy.dial(host, port)),
-            None => Box::pin(tcp(host, port)),
+            None => Box::pin(connect_tcp(host, port)),
         }
     }
 
@@ -118,7 +118,7 @@ fn host_and_port(url: &Uri) -> (&str, u16) {
     (url.host().unwrap_or_default().trim_matches(['[', ']']), url.port_u16().unwrap_or(default))
 }
 
-async fn tcp(host: &str, port: u16) -> io::Result<Stream> {
+async fn connect_tcp(host: &str, port: u16) -> io::Result<Stream> {
     let stream = TcpStream::connect((host, port)).await?;
     stream.set_nodelay(true)?;
     Ok(Box::new(stream))

@@ -22,7 +22,7 @@ use traces::Span;
 
 use super::config::{Route, TlsConfig};
 use super::konnectivity::Tunnel;
-use super::{Stream, host_and_port, tcp};
+use super::{Stream, connect_tcp, host_and_port};
 use crate::metrics::{Counters, Gauges, Histograms, family, histograms};
 
 const DIAL_TIMEOUT: Duration = Duration::from_secs(30);
@@ -101,14 +101,14 @@ impl Proxy {
     async fn tunnel(&self, address: &str, stage: &mut &'static str) -> io::Result<Stream> {
         let stream: Stream = match &self.transport {
             Transport::Grpc(socket) => {
-                let tunnel = Tunnel::request(socket, address).await.map_err(io::Error::other)?;
+                let tunnel = Tunnel::send_dial_request(socket, address).await.map_err(io::Error::other)?;
                 *stage = "proxy";
                 return Ok(Box::new(tunnel.open().await.map_err(io::Error::other)?));
             }
             Transport::Unix(socket) => Box::new(UnixStream::connect(socket).await?),
-            Transport::Tcp(host, port, None) => tcp(host, *port).await?,
+            Transport::Tcp(host, port, None) => connect_tcp(host, *port).await?,
             Transport::Tcp(host, port, Some((config, name))) => {
-                let stream = tcp(host, *port).await?;
+                let stream = connect_tcp(host, *port).await?;
                 Box::new(TlsConnector::from(config.clone()).connect(name.clone(), stream).await?)
             }
         };

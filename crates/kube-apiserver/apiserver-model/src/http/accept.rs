@@ -35,13 +35,13 @@ pub enum Shape {
 
 /// The properties of a request that limit which responses are possible.
 #[derive(Clone, Copy, Debug, Default)]
-pub struct Offer {
+pub struct SupportedFormats {
     pub is_custom: bool,
     pub is_list: bool,
     pub is_watch: bool,
 }
 
-impl Offer {
+impl SupportedFormats {
     fn supports(self, shape: Shape, encoding: Encoding) -> bool {
         match (shape, encoding) {
             // Table cells can have any type, which protobuf cannot express.
@@ -61,11 +61,11 @@ pub struct Accept {
 }
 
 impl Accept {
-    pub fn parse(headers: &HeaderMap, query: &Query, offer: Offer) -> Result<Self, ApiError> {
+    pub fn parse(headers: &HeaderMap, query: &Query, offer: SupportedFormats) -> Result<Self, ApiError> {
         let accept = headers.get(header::ACCEPT).and_then(|v| v.to_str().ok()).unwrap_or_default();
-        let (shape, encoding) = choose(accept, offer).ok_or_else(|| not_acceptable(accept, offer))?;
+        let (shape, encoding) = best_accept_clause(accept, offer).ok_or_else(|| not_acceptable(accept, offer))?;
         if offer.is_watch && encoding == Encoding::Yaml {
-            return Err(ApiError::no_such_form(STREAM_TYPES));
+            return Err(ApiError::unsupported_representation(STREAM_TYPES));
         }
         let agent = headers.get(header::USER_AGENT).and_then(|v| v.to_str().ok()).unwrap_or_default();
         let is_interactive_client = ["curl", "Wget", "Mozilla/5.0"].iter().any(|a| agent.starts_with(a));
@@ -82,18 +82,18 @@ pub fn accepts_gzip(headers: &HeaderMap) -> bool {
     encodings.any(|(name, weight)| name.trim() == "gzip" && !is_refused(weight))
 }
 
-fn not_acceptable(accept: &str, offer: Offer) -> ApiError {
+fn not_acceptable(accept: &str, offer: SupportedFormats) -> ApiError {
     let media = |clause: &str| clause.split(';').next().unwrap_or_default().trim().to_owned();
     let known = accept.split(',').any(|clause| MEDIA_TYPES.contains(&media(clause).as_str()));
     if known || offer.is_custom {
-        return ApiError::no_such_form(MEDIA_TYPES);
+        return ApiError::unsupported_representation(MEDIA_TYPES);
     }
     let streams = if offer.is_list || offer.is_watch { STREAM_TYPES } else { &[] };
     ApiError::not_acceptable(&[MEDIA_TYPES, streams].concat())
 }
 
 /// The first acceptable clause wins among those of the highest quality; a type that is named comes before a wildcard.
-fn choose(accept: &str, offer: Offer) -> Option<(Shape, Encoding)> {
+fn best_accept_clause(accept: &str, offer: SupportedFormats) -> Option<(Shape, Encoding)> {
     if accept.trim().is_empty() {
         return Some((Shape::Object, Encoding::Json));
     }
@@ -139,13 +139,14 @@ mod tests {
     use super::*;
 
     fn check(accept: &str, expected: Option<(Shape, Encoding)>) {
-        assert_eq!(choose(accept, Offer::default()), expected, "{accept}");
+        assert_eq!(best_accept_clause(accept, SupportedFormats::default()), expected, "{accept}");
     }
 
     #[test]
     fn not_acceptable_lists_the_offered_types() {
-        let words =
-            |is_list, is_custom| not_acceptable("text/html", Offer { is_custom, is_list, is_watch: false }).to_string();
+        let words = |is_list, is_custom| {
+            not_acceptable("text/html", SupportedFormats { is_custom, is_list, is_watch: false }).to_string()
+        };
         assert!(words(true, false).contains("protobuf, application/json;stream=watch"));
         assert!(!words(false, false).contains("stream=watch"));
         assert!(words(true, true).contains("only the following media types"));
@@ -171,7 +172,10 @@ mod tests {
         check("*/*, application/yaml", Some((Shape::Object, Encoding::Yaml)));
         check("text/html", None);
         check("application/json;as=Table;v=v1", None);
-        let custom = Offer { is_custom: true, ..Offer::default() };
-        assert!(choose(protobuf::MEDIA_TYPE, custom).is_none() && choose(metadata, custom).is_some());
+        let custom = SupportedFormats { is_custom: true, ..SupportedFormats::default() };
+        assert!(
+            best_accept_clause(protobuf::MEDIA_TYPE, custom).is_none()
+                && best_accept_clause(metadata, custom).is_some()
+        );
     }
 }

@@ -56,7 +56,7 @@ impl<I: Iterator<Item = Bytes> + Unpin> http_body::Body for GzipBody<I> {
 ///
 /// # Errors
 /// Fails only if the compressor does.
-pub fn member(chunk: &[u8]) -> std::io::Result<Bytes> {
+pub fn gzip_member(chunk: &[u8]) -> std::io::Result<Bytes> {
     let mut encoder = GzEncoder::new(Vec::new(), Compression::fast());
     encoder.write_all(chunk)?;
     encoder.flush()?;
@@ -64,7 +64,7 @@ pub fn member(chunk: &[u8]) -> std::io::Result<Bytes> {
 }
 
 /// Like [`gzip_member`], without compression. Setting up a compressor costs more than sending a small chunk as it is.
-pub fn stored_member(chunk: &[u8]) -> Bytes {
+pub fn uncompressed_member(chunk: &[u8]) -> Bytes {
     const EMPTY_BLOCKS: [u8; 10] = [0, 0, 0, 0xff, 0xff, 1, 0, 0, 0xff, 0xff];
     const OVERHEAD: usize = 40;
     let (mut member, mut crc) = (Vec::with_capacity(chunk.len() + OVERHEAD), Crc::new());
@@ -90,7 +90,7 @@ mod tests {
     #[test]
     fn compressed_and_stored_members_concatenate() {
         let (long, short) = (vec![7; 70_000], b"event");
-        let members = [member(&long).expect("compresses"), stored_member(&long), stored_member(short)];
+        let members = [gzip_member(&long).expect("compresses"), uncompressed_member(&long), uncompressed_member(short)];
         assert!(members[0].len() < 1000);
         let mut unpacked = Vec::new();
         flate2::read::MultiGzDecoder::new(&members.concat()[..]).read_to_end(&mut unpacked).expect("decompresses");

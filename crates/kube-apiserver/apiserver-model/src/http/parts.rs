@@ -12,13 +12,13 @@ use super::rope::Rope;
 /// A body up to this size is buffered before it is sent, so that it gets a Content-Length.
 const MAX_BUFFERED_BYTES: usize = 128 << 10;
 
-pub struct Parts {
+pub struct ChunkedBody {
     pieces: Box<dyn Iterator<Item = Bytes> + Send>,
     /// The number of bytes remaining, if known.
     left: Option<u64>,
 }
 
-impl Parts {
+impl ChunkedBody {
     /// Creates a body whose chunks total `length` bytes.
     pub fn sized(length: usize, pieces: impl Iterator<Item = Bytes> + Send + 'static) -> Self {
         Self { pieces: Box::new(pieces), left: Some(length as u64) }
@@ -40,7 +40,7 @@ impl Parts {
     }
 }
 
-impl Iterator for Parts {
+impl Iterator for ChunkedBody {
     type Item = Bytes;
 
     fn next(&mut self) -> Option<Bytes> {
@@ -50,7 +50,7 @@ impl Iterator for Parts {
     }
 }
 
-impl http_body::Body for Parts {
+impl http_body::Body for ChunkedBody {
     type Data = Rope;
     type Error = BoxError;
 
@@ -73,7 +73,7 @@ mod tests {
 
     fn written(pieces: usize) -> (Payload, usize) {
         let piece = Bytes::from(vec![b'x'; 1000]);
-        (Parts::unsized_payload(std::iter::repeat_n(piece, pieces)), pieces * 1000)
+        (ChunkedBody::unsized_payload(std::iter::repeat_n(piece, pieces)), pieces * 1000)
     }
 
     #[test]

@@ -13,7 +13,7 @@ use serde_json::Value;
 use super::accept::{Accept, Encoding};
 use super::gzip::GzipBody;
 use super::indent::Indent;
-use super::parts::Parts;
+use super::parts::ChunkedBody;
 use super::rope::Rope;
 use super::{wire, yaml};
 
@@ -31,7 +31,7 @@ const MIN_GZIP_BYTES: u64 = 128 << 10;
 pub enum Payload {
     Bytes(Bytes),
     /// Joined without copying.
-    Parts(Parts),
+    Parts(ChunkedBody),
     Stream(Body),
 }
 
@@ -81,7 +81,7 @@ impl Reply {
     }
 
     #[must_use]
-    pub fn with(mut self, name: HeaderName, value: HeaderValue) -> Self {
+    pub fn with_header(mut self, name: HeaderName, value: HeaderValue) -> Self {
         self.headers.push((name, value));
         self
     }
@@ -119,10 +119,10 @@ pub fn respond(
             reply.content_type = HeaderValue::from_static(YAML);
         }
         Encoding::Yaml => reencode(&mut reply, YAML, |value| Some(yaml::write(value))),
-        Encoding::Protobuf => reencode(&mut reply, protobuf::MEDIA_TYPE, wire::object),
+        Encoding::Protobuf => reencode(&mut reply, protobuf::MEDIA_TYPE, wire::encode_object),
         Encoding::Json => reply.payload = with_trailing_newline(reply.payload),
     }
-    let (body, gzipped) = body(reply.payload, accept.gzip && !is_compressed);
+    let (body, gzipped) = to_response_body(reply.payload, accept.gzip && !is_compressed);
     let mut response = Response::new(body);
     *response.status_mut() = reply.code;
     let headers = response.headers_mut();
@@ -158,7 +158,7 @@ pub fn respond(
 fn with_trailing_newline(payload: Payload) -> Payload {
     match payload {
         Payload::Bytes(json) if json.ends_with(b"}") => {
-            Payload::Parts(Parts::sized(json.len() + 1, [json, Bytes::from_static(b"\n")].into_iter()))
+            Payload::Parts(ChunkedBody::sized(json.len() + 1, [json, Bytes::from_static(b"\n")].into_iter()))
         }
         other => other,
     }
@@ -168,7 +168,7 @@ fn indented(payload: Payload) -> Payload {
     let mut indent = Indent::default();
     match payload {
         Payload::Bytes(bytes) => Payload::Bytes(indent.indent_chunk(&bytes)),
-        Payload::Parts(parts) => Parts::unsized_payload(parts.map(move |piece| indent.indent_chunk(&piece))),
+        Payload::Parts(parts) => ChunkedBody::unsized_payload(parts.map(move |piece| indent.indent_chunk(&piece))),
         stream @ Payload::Stream(_) => stream,
     }
 }
@@ -191,7 +191,7 @@ fn reencode(reply: &mut Reply, content_type: &'static str, encode: fn(&Value) ->
     reply.payload = Payload::Bytes(bytes);
 }
 
-fn body(payload: Payload, gzip: bool) -> (ResponseBody, bool) {
+fn to_response_body(payload: Payload, gzip: bool) -> (ResponseBody, bool) {
     match payload {
         Payload::Bytes(bytes) if gzip && bytes.len() as u64 > MIN_GZIP_BYTES => {
             (streaming_body(GzipBody::new(std::iter::once(bytes))), true)

@@ -28,7 +28,7 @@ impl<T: Send + 'static> Revocable<T> {
         Self { value, _expiry_task: AbortOnDropHandle::new(recall) }
     }
 
-    pub fn with<R>(&self, work: impl FnOnce(&mut T) -> R) -> Result<R, Revoked> {
+    pub fn with_value<R>(&self, work: impl FnOnce(&mut T) -> R) -> Result<R, Revoked> {
         self.value.lock().as_mut().map(work).ok_or(Revoked)
     }
 }

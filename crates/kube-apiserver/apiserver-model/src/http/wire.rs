@@ -9,23 +9,26 @@ const OBJECT_META: &str = "io.k8s.apimachinery.pkg.apis.meta.v1.ObjectMeta";
 pub const METADATA: u32 = 1;
 
 /// Encodes an object in its protobuf envelope. Returns `None` for a kind that has no protobuf message.
-pub fn object(value: &Value) -> Option<Vec<u8>> {
+pub fn encode_object(value: &Value) -> Option<Vec<u8>> {
     let text = |field: &str| value.get(field).and_then(Value::as_str);
     let (version, kind) = (text("apiVersion")?, text("kind")?);
-    Some(protobuf::wrap(version, kind, &message(value, version, kind)?))
+    Some(protobuf::wrap_in_envelope(version, kind, &encode_kind_message(value, version, kind)?))
 }
 
-fn message(value: &Value, version: &str, kind: &str) -> Option<Vec<u8>> {
+fn encode_kind_message(value: &Value, version: &str, kind: &str) -> Option<Vec<u8>> {
     if kind == "PartialObjectMetadata" {
-        return Some(protobuf::field(METADATA, &encoded(&value["metadata"], &schema_by_name(OBJECT_META)?)?));
+        return Some(protobuf::field(
+            METADATA,
+            &encode_with_schema(&value["metadata"], &schema_by_name(OBJECT_META)?)?,
+        ));
     }
     let schemas = Schemas::builtin();
     let node = schemas.get(&Gvk::from_type(version, kind)).filter(|node| protobuf::has_message(node))?;
-    encoded(value, node)
+    encode_with_schema(value, node)
 }
 
 /// Encodes a value as the message that `node` describes, without an envelope.
-pub fn encoded(value: &Value, node: &Node) -> Option<Vec<u8>> {
+pub fn encode_with_schema(value: &Value, node: &Node) -> Option<Vec<u8>> {
     protobuf::encode(value.to_string().as_bytes(), node).ok()
 }
 
@@ -57,11 +60,14 @@ mod tests {
     fn metadata_alone_and_kinds_without_a_message() {
         let partial =
             json!({"kind": "PartialObjectMetadata", "apiVersion": "meta.k8s.io/v1", "metadata": {"name": "a"}});
-        assert_eq!(raw(&object(&partial).expect("bytes"), "PartialObjectMetadata"), b"\x0a\x03\x0a\x01a");
+        assert_eq!(raw(&encode_object(&partial).expect("bytes"), "PartialObjectMetadata"), b"\x0a\x03\x0a\x01a");
         let status = json!({"kind": "Status", "apiVersion": "v1", "metadata": {}, "status": "Failure", "code": 404});
-        assert!(object(&status).is_some());
-        assert_eq!(object(&json!({"kind": "APIGroupList", "apiVersion": "v1", "groups": []})), None);
-        assert_eq!(object(&json!({})), None);
-        assert_eq!(object(&json!({"kind": "BoatList", "apiVersion": "x.io/v1", "metadata": {}, "items": []})), None);
+        assert!(encode_object(&status).is_some());
+        assert_eq!(encode_object(&json!({"kind": "APIGroupList", "apiVersion": "v1", "groups": []})), None);
+        assert_eq!(encode_object(&json!({})), None);
+        assert_eq!(
+            encode_object(&json!({"kind": "BoatList", "apiVersion": "x.io/v1", "metadata": {}, "items": []})),
+            None
+        );
     }
 }

@@ -2,7 +2,7 @@
 
 mod duplicate_keys;
 
-use daemon::yaml_scalars::{self, OddDecimal};
+use daemon::yaml_scalars::{self, NonIntegerDigits};
 use serde_json::Value;
 use serde_saphyr::{DuplicateKeyPolicy, Error};
 
@@ -17,7 +17,7 @@ const ERRORS_HEADING: &str = "yaml: unmarshal errors:";
 pub fn read(bytes: &[u8]) -> Result<(Value, Option<String>), String> {
     let text = daemon::config::first_document(std::str::from_utf8(bytes).map_err(|error| error.to_string())?);
     daemon::indentation::check(text)?;
-    let text = &yaml_scalars::normalize(text, OddDecimal::Float);
+    let text = &yaml_scalars::normalize(text, NonIntegerDigits::Float);
     let words = |error: Error| daemon::config::yaml_error_message(&error);
     let (mut value, repeated) = match parse(text, DuplicateKeyPolicy::Error) {
         Err(error) if matches!(error.without_snippet(), Error::DuplicateMappingKey { .. }) => (
@@ -26,18 +26,18 @@ pub fn read(bytes: &[u8]) -> Result<(Value, Option<String>), String> {
         ),
         parsed => (parsed.map_err(words)?, None),
     };
-    api::meta::whole_numbers(&mut value);
+    api::meta::normalize_whole_floats(&mut value);
     Ok((value, repeated))
 }
 
 /// Returns the duplicate key message without the heading that it has in an error.
-pub fn warning(repeated: &str) -> &str {
+pub fn without_error_heading(repeated: &str) -> &str {
     repeated.trim_start_matches(ERRORS_HEADING).trim_start()
 }
 
 /// Splits the error message about duplicate keys into one warning for each key.
 pub fn warnings(repeated: &str) -> impl Iterator<Item = &str> {
-    warning(repeated).lines().map(str::trim)
+    without_error_heading(repeated).lines().map(str::trim)
 }
 
 /// Returns an error message that lists the duplicate keys of a document, if it has any.

@@ -6,7 +6,7 @@ use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::registry::Registry;
 use sha2::{Digest as _, Sha256};
 
-use super::{Counters, Gauges, Labelled, family};
+use super::{Counters, Gauges, MetricFamily, family};
 use crate::identity;
 
 /// Returns a digest in the format of metric labels.
@@ -14,14 +14,14 @@ pub fn sha256(bytes: &[u8]) -> String {
     format!("sha256:{}", data_encoding::HEXLOWER.encode(&Sha256::digest(bytes)))
 }
 
-pub struct Reloads {
+pub struct ReloadMetrics {
     server: String,
     count: Counters<2>,
-    last: Labelled<2, Gauge<f64, AtomicU64>>,
+    last: MetricFamily<2, Gauge<f64, AtomicU64>>,
     active_digest: Gauges<2>,
 }
 
-impl Reloads {
+impl ReloadMetrics {
     pub fn register(r: &mut Registry, subject: &str) -> Self {
         let name = |end| format!("apiserver_{subject}_config_controller_{end}");
         let [by_status, by_hash] = ["status", "hash"].map(|other| ["apiserver_id_hash", other]);
@@ -64,9 +64,9 @@ impl Reloads {
     }
 }
 
-pub struct Transformations(Counters<4>);
+pub struct EncryptionMetrics(Counters<4>);
 
-impl Transformations {
+impl EncryptionMetrics {
     pub fn register(r: &mut Registry) -> Self {
         let names = ["resource", "status", "transformation_type", "transformer_prefix"];
         Self(family(

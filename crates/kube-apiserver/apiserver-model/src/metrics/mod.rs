@@ -19,10 +19,10 @@ use prometheus_client::metrics::{MetricType, TypedMetric};
 use prometheus_client::registry::Registry;
 
 pub use self::client::{record_client_request, register_client_requests};
-pub use self::files::{Reloads, Transformations, sha256};
+pub use self::files::{EncryptionMetrics, ReloadMetrics, sha256};
 
 /// A metric family with `N` labels. Finding a series by constant label values does not allocate.
-pub struct Labelled<const N: usize, M, C = fn() -> M> {
+pub struct MetricFamily<const N: usize, M, C = fn() -> M> {
     names: [&'static str; N],
     series: Series<N, M>,
     constructor: C,
@@ -64,13 +64,13 @@ impl<const N: usize> EncodeLabelSet for Labels<N> {
     }
 }
 
-pub type Counters<const N: usize> = Labelled<N, Counter>;
+pub type Counters<const N: usize> = MetricFamily<N, Counter>;
 
-pub type Gauges<const N: usize> = Labelled<N, Gauge>;
+pub type Gauges<const N: usize> = MetricFamily<N, Gauge>;
 
-pub type Histograms<const N: usize> = Labelled<N, Histogram, Buckets>;
+pub type Histograms<const N: usize> = MetricFamily<N, Histogram, Buckets>;
 
-impl<const N: usize, M: Clone, C: MetricConstructor<M>> Labelled<N, M, C> {
+impl<const N: usize, M: Clone, C: MetricConstructor<M>> MetricFamily<N, M, C> {
     pub fn clear(&self) {
         self.series.0.write().clear();
     }
@@ -111,13 +111,13 @@ pub fn family<const N: usize, M>(
     name: &str,
     help: &str,
     names: [&'static str; N],
-) -> Labelled<N, M>
+) -> MetricFamily<N, M>
 where
     M: Default + prometheus_client::registry::Metric + TypedMetric,
 {
     let series = Series(Arc::default());
     registry.register(name, help, Series(series.0.clone()));
-    Labelled { names, series, constructor: M::default }
+    MetricFamily { names, series, constructor: M::default }
 }
 
 pub fn histograms<const N: usize>(
@@ -129,7 +129,7 @@ pub fn histograms<const N: usize>(
 ) -> Histograms<N> {
     let series = Series(Arc::default());
     registry.register(name, help, Series(series.0.clone()));
-    Labelled { names, series, constructor: Buckets(buckets) }
+    MetricFamily { names, series, constructor: Buckets(buckets) }
 }
 
 pub fn bool_label(value: bool) -> Text {
@@ -142,11 +142,11 @@ pub struct GaugeGuard(Gauge, i64);
 impl GaugeGuard {
     /// Increments the gauge until the guard is dropped.
     pub fn new(level: Gauge) -> Self {
-        Self::by(level, 1)
+        Self::with_count(level, 1)
     }
 
     /// Adds `count` to the gauge until the guard is dropped.
-    pub fn by(level: Gauge, count: i64) -> Self {
+    pub fn with_count(level: Gauge, count: i64) -> Self {
         level.inc_by(count);
         Self(level, count)
     }

@@ -20,7 +20,7 @@ use super::{Address, Error, Users};
 use crate::egress::{Dialer, Egress, Network};
 
 /// The network, the CA bundle, the expected server name and the user.
-type Key = (Network, String, String, Option<Uuid>);
+type ClientPoolKey = (Network, String, String, Option<Uuid>);
 
 /// The limit of the pool. Clients that are evicted but still needed are recreated.
 const MAX_CLIENTS: usize = 256;
@@ -31,7 +31,7 @@ const MAX_QUOTED_BYTES: usize = 2048;
 
 #[derive(Default)]
 pub struct Clients {
-    pool: Mutex<HashMap<Key, Client>>,
+    pool: Mutex<HashMap<ClientPoolKey, Client>>,
     egress: Egress,
 }
 
@@ -56,7 +56,7 @@ impl Clients {
         if url.scheme_str() != Some("https") {
             return Err(failed("the URL must use https".to_owned()));
         }
-        let client = self.client(ca, to, users.of(outbound::host_and_port(&url))).map_err(failed)?;
+        let client = self.client(ca, to, users.for_authority(outbound::host_and_port(&url))).map_err(failed)?;
         let mut options = Options::new(timeout, MAX_RESPONSE_BYTES);
         options.retry = Retry::IfRequested;
         options.endpoint = parse(&to.target)?.into_parts().authority;

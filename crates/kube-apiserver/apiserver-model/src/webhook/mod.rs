@@ -20,7 +20,7 @@ use traces::Span;
 use crate::egress::Network;
 
 pub use self::client::{Clients, verifier};
-pub use self::remote::{Remote, ResponseCache};
+pub use self::remote::{RemoteClient, ResponseCache};
 pub use self::users::Users;
 
 /// Provides the connections and Service resolution needed to call a webhook.

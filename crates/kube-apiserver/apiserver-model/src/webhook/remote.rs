@@ -20,14 +20,14 @@ const MAX_RESPONSE_BYTES: usize = 1 << 20;
 /// The most cached responses. The cache is cleared when it exceeds this.
 const MAX_CACHED: usize = 8192;
 
-pub struct Remote {
+pub struct RemoteClient {
     client: Client,
     /// The URL of a webhook. Empty for an issuer.
     url: String,
     options: Options,
 }
 
-impl Remote {
+impl RemoteClient {
     /// The first retry delay of authentication and authorization webhooks.
     pub const AUTH_BACKOFF: Duration = Duration::from_millis(500);
 
@@ -69,12 +69,12 @@ impl Remote {
         let request = Request::post(&self.url).header(header::CONTENT_TYPE, "application/json");
         self.send(request, json.into())
             .await
-            .map(parse)
+            .map(parse_json_or_null)
             .map_err(|why| format!("Post {:?}: {why}", display_url(&self.url)))
     }
 
     pub async fn get(&self, url: &str) -> Result<Value, String> {
-        self.get_bytes(url).await.map(parse)
+        self.get_bytes(url).await.map(parse_json_or_null)
     }
 
     /// Returns the body of a successful GET without parsing it.
@@ -97,7 +97,7 @@ fn display_url(url: &str) -> String {
     url.parse().map_or_else(|_| url.to_owned(), |url| outbound::redacted(&url))
 }
 
-fn parse(body: Bytes) -> Value {
+fn parse_json_or_null(body: Bytes) -> Value {
     serde_json::from_slice(&body).unwrap_or_default()
 }
 
@@ -109,7 +109,7 @@ impl ResponseCache {
     /// Returns the status of a review, from the cache or the webhook. `ttl` gives the time for which it is cached.
     pub async fn get_or_fetch(
         &self,
-        remote: &Remote,
+        remote: &RemoteClient,
         review: &Value,
         ttl: impl FnOnce(&Value) -> Duration,
     ) -> Result<Value, String> {

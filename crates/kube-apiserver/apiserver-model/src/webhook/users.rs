@@ -31,7 +31,7 @@ impl Users {
     }
 
     /// Returns the user for the host and port of a URL. Port 443 is implied in both the URL and the pattern.
-    pub(super) fn of(&self, authority: &str) -> Option<&(Uuid, User)> {
+    pub(super) fn for_authority(&self, authority: &str) -> Option<&(Uuid, User)> {
         if self.0.is_empty() {
             return None;
         }
@@ -60,7 +60,7 @@ mod tests {
             ("b.io:444", "*"),
             ("an.svc", "*"),
         ] {
-            assert_eq!(users.of(authority).map(|user| user.0), Some(users.0[expected].0));
+            assert_eq!(users.for_authority(authority).map(|user| user.0), Some(users.0[expected].0));
         }
     }
 }

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use api::ApiError;
 use apiserver_model::authz::Decision;
 use apiserver_model::http::info::RequestInfo;
-use apiserver_model::http::parts::Parts;
+use apiserver_model::http::parts::ChunkedBody;
 use apiserver_model::http::reply::{Payload, Reply};
 use apiserver_model::http::{body, yaml};
 use apiserver_model::user::{AUTHENTICATED, User, user_info};
@@ -17,7 +17,7 @@ use schema::Schemas;
 use serde_json::{Value, json};
 
 use super::policy::{AuditScope, Level, Stage};
-use super::{Auditor, Receipt, status};
+use super::{Auditor, DeliveryReceipt, status};
 
 /// A larger response is omitted, and the event says so.
 const MAX_RESPONSE_BYTES: usize = 8 << 20;
@@ -87,7 +87,7 @@ impl AuditContext {
         auditor: &Arc<Auditor>,
         request: &RequestHead<'_>,
         user: Option<&User>,
-    ) -> Option<(Self, Receipt)> {
+    ) -> Option<(Self, DeliveryReceipt)> {
         let (info, nobody) = (request.info, User::default());
         let scope = auditor.policy.scope(user.unwrap_or(&nobody), info)?;
         let sources = source_ips(request.forwarded_for, request.real_ip, request.peer);
@@ -126,7 +126,7 @@ impl AuditContext {
             is_complete: false,
         };
         let receipt = if audit_context.is_unauthenticated {
-            Receipt::default()
+            DeliveryReceipt::default()
         } else {
             audit_context.write(Stage::RequestReceived)
         };
@@ -172,13 +172,13 @@ impl AuditContext {
     /// field.
     pub fn record_raw_body(&mut self, media_type: &str, body: &Bytes) {
         if self.has_objects && (self.needs_name() || self.records_request_body()) && !body.is_empty() {
-            let object = parsed(&media_type.to_ascii_lowercase(), body);
+            let object = parse_body(&media_type.to_ascii_lowercase(), body);
             self.record_request(&object.unwrap_or_else(|| json!({"raw": String::from_utf8_lossy(body)})));
         }
     }
 
     /// Records the decoded object of a create or update, and completes `objectRef` from its metadata.
-    pub fn decoded(&mut self, object: &Value) {
+    pub fn record_decoded_object(&mut self, object: &Value) {
         for field in ["namespace", "uid", "resourceVersion"] {
             let value = object["metadata"][field].as_str().unwrap_or_default();
             if self.has_objects && !value.is_empty() && self.event["objectRef"][field].is_null() {
@@ -197,11 +197,11 @@ impl AuditContext {
         }
     }
 
-    fn failed(&mut self, error: &ApiError) {
+    fn record_error(&mut self, error: &ApiError) {
         let resource = &self.event["objectRef"]["resource"];
         let has_credentials = resource == "secrets" || resource == "tokenreviews";
         let may_quote = self.records_request_body() || !has_credentials;
-        let mut status = status::of_error(
+        let mut status = status::error_status(
             error,
             may_quote,
             if self.is_authenticated { MAX_ANNOTATION_CHARS } else { MAX_TEXT_CHARS },
@@ -217,12 +217,12 @@ impl AuditContext {
     pub fn record_response(&mut self, result: &mut Result<Reply, ApiError>) {
         let reply = match result {
             Ok(reply) => reply,
-            Err(error) => return self.failed(error),
+            Err(error) => return self.record_error(error),
         };
-        self.event["responseStatus"] = status::of_reply(reply, self.event["verb"].as_str().unwrap_or_default());
+        self.event["responseStatus"] = status::success_status(reply, self.event["verb"].as_str().unwrap_or_default());
         if self.has_objects && self.scope.level == Level::RequestResponse {
             let content_type = reply.content_type.to_str().unwrap_or_default();
-            match buffer_response(&mut reply.payload).and_then(|body| parsed(content_type, &body)) {
+            match buffer_response(&mut reply.payload).and_then(|body| parse_body(content_type, &body)) {
                 Some(object) => self.event["responseObject"] = self.omit_managed_fields(object),
                 None => self.event["annotations"]["audit.k8s.io/truncated"] = "true".into(),
             }
@@ -230,11 +230,11 @@ impl AuditContext {
     }
 
     /// Writes the `ResponseStarted` event of a watch or a stream.
-    pub fn started(&mut self) -> Receipt {
+    pub fn write_response_started(&mut self) -> DeliveryReceipt {
         self.write(Stage::ResponseStarted)
     }
 
-    pub fn complete(mut self) -> Receipt {
+    pub fn write_response_complete(mut self) -> DeliveryReceipt {
         self.is_complete = true;
         self.write(if self.is_unauthenticated { Stage::ResponseStarted } else { Stage::ResponseComplete })
     }
@@ -252,9 +252,9 @@ impl AuditContext {
         object
     }
 
-    fn write(&mut self, stage: Stage) -> Receipt {
+    fn write(&mut self, stage: Stage) -> DeliveryReceipt {
         if self.scope.omitted.contains(&stage) {
-            return Receipt::default();
+            return DeliveryReceipt::default();
         }
         self.event["stage"] = json!(stage);
         self.event["stageTimestamp"] = now().into();
@@ -276,7 +276,7 @@ impl Drop for AuditContext {
     }
 }
 
-fn parsed(content_type: &str, body: &Bytes) -> Option<Value> {
+fn parse_body(content_type: &str, body: &Bytes) -> Option<Value> {
     if content_type.starts_with(protobuf::MEDIA_TYPE) {
         from_protobuf(body)
     } else if content_type.contains("yaml") {
@@ -316,7 +316,7 @@ fn buffer_response(payload: &mut Payload) -> Option<Bytes> {
         while let Some(piece) = rest.next() {
             begin.extend_from_slice(&piece);
             if begin.len() > MAX_RESPONSE_BYTES {
-                *payload = Parts::unsized_payload(std::iter::once(begin.into()).chain(rest));
+                *payload = ChunkedBody::unsized_payload(std::iter::once(begin.into()).chain(rest));
                 return None;
             }
         }

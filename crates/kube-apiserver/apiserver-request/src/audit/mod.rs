@@ -14,7 +14,7 @@ use std::time::Duration;
 
 use anyhow::{Context as _, ensure};
 use apiserver_model::egress::Dialer;
-use apiserver_model::webhook::Remote;
+use apiserver_model::webhook::RemoteClient;
 use clap::{Args, ValueEnum};
 use daemon::flags::BooleanArg as _;
 use daemon::metrics::Metrics;
@@ -135,13 +135,13 @@ pub struct Auditor {
 
 /// The outcome of writing an event. Dropping it does not cancel the delivery.
 #[derive(Default)]
-pub struct Receipt {
+pub struct DeliveryReceipt {
     is_lost_by_strict_log: bool,
     /// Set for a blocking webhook. The channel is closed if the event is lost.
     delivery: Option<(oneshot::Receiver<()>, Mode)>,
 }
 
-impl Receipt {
+impl DeliveryReceipt {
     /// Waits for the blocking backends, and returns whether all strict ones have recorded the event.
     pub async fn wait(self) -> bool {
         if let Some((delivery, mode)) = self.delivery {
@@ -192,7 +192,7 @@ impl Flags {
             );
         });
         if let Some(file) = &self.audit_webhook_config_file {
-            let sender = self.sender(file, dialer, auditor.lost("webhook"))?;
+            let sender = self.webhook_sender(file, dialer, auditor.lost_events_counter("webhook"))?;
             let (queue, waiting) = mpsc::channel(self.audit_webhook_batch_buffer_size.get().try_into()?);
             auditor.tasks.spawn(sender.run(waiting, auditor.stop.clone()));
             auditor.webhook = Some((queue, Arc::new(Semaphore::new(MAX_QUEUED_BYTES))));
@@ -208,7 +208,7 @@ impl Flags {
         Self { audit_log_path: None, ..self.clone() }.build(&Metrics::default(), dialer).map(drop)
     }
 
-    fn sender(&self, file: &Path, dialer: &Dialer, lost: Counter) -> anyhow::Result<webhook::Sender> {
+    fn webhook_sender(&self, file: &Path, dialer: &Dialer, lost: Counter) -> anyhow::Result<webhook::Sender> {
         let is_awaited = self.audit_webhook_mode != Mode::Batch;
         let qps = self.audit_webhook_batch_throttle_qps;
         let is_throttled = self.audit_webhook_batch_throttle_enable && !is_awaited;
@@ -219,7 +219,7 @@ impl Flags {
             "--audit-webhook-truncate-max-batch-size must be at least --audit-webhook-truncate-max-event-size",
         )?;
         Ok(webhook::Sender {
-            remote: Remote::webhook(file, WEBHOOK_TIMEOUT, dialer)?,
+            remote: RemoteClient::webhook(file, WEBHOOK_TIMEOUT, dialer)?,
             max_size: self.audit_webhook_batch_max_size.get(),
             full_bytes: room.min(webhook::BATCH_BYTES),
             max_wait: if is_awaited { Duration::ZERO } else { self.audit_webhook_batch_max_wait },
@@ -233,12 +233,12 @@ impl Flags {
 }
 
 impl Auditor {
-    fn lost(&self, backend: &'static str) -> Counter {
+    fn lost_events_counter(&self, backend: &'static str) -> Counter {
         self.lost.get_or_create(&[("plugin", backend)]).clone()
     }
 
-    fn record(&self, event: &Value) -> Receipt {
-        let (mut receipt, line) = (Receipt::default(), format!("{event}\n"));
+    fn record(&self, event: &Value) -> DeliveryReceipt {
+        let (mut receipt, line) = (DeliveryReceipt::default(), format!("{event}\n"));
         self.events.inc();
         let write = |log: &Mutex<Log>| {
             let line = truncate_event(event, &line, self.log_max_bytes)
@@ -247,19 +247,19 @@ impl Auditor {
         };
         if let Some(Err(error)) = self.log.as_ref().map(write) {
             tracing::error!(%error, "failed to write to the audit log; event dropped");
-            self.lost("log").inc();
+            self.lost_events_counter("log").inc();
             receipt.is_lost_by_strict_log = self.log_mode == Mode::BlockingStrict;
         }
         if let Some((queue, room)) = &self.webhook {
             let (delivered, delivery) = oneshot::channel();
             receipt.delivery = (self.webhook_mode != Mode::Batch).then_some((delivery, self.webhook_mode));
             let Some(line) = truncate_event(event, &line, self.webhook_max_bytes) else {
-                self.lost("truncate").inc();
+                self.lost_events_counter("truncate").inc();
                 return receipt;
             };
             let share = room.clone().try_acquire_many_owned(line.len().try_into().unwrap_or(u32::MAX));
             if !share.is_ok_and(|share| queue.try_send((line.into_owned(), share, delivered)).is_ok()) {
-                self.lost("buffered").inc();
+                self.lost_events_counter("buffered").inc();
             }
         }
         receipt
@@ -286,7 +286,7 @@ fn truncate_event<'a>(event: &Value, line: &'a str, max_bytes: usize) -> Option<
     short["annotations"]["audit.k8s.io/truncated"] = "true".into();
     let fits = |event: &Value| Some(format!("{event}\n")).filter(|line| line.len() <= max_bytes).map(Cow::from);
     fits(&short).or_else(|| {
-        status::shorten(&mut short, context::MAX_TEXT_CHARS);
+        status::truncate_strings(&mut short, context::MAX_TEXT_CHARS);
         fits(&short)
     })
 }

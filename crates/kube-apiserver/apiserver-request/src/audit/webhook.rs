@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use apiserver_model::webhook::Remote;
+use apiserver_model::webhook::RemoteClient;
 use prometheus_client::metrics::counter::Counter;
 use tokio::sync::mpsc::Receiver;
 use tokio::time::Instant;
@@ -15,7 +15,7 @@ pub const MAX_ATTEMPTS: u32 = 5;
 pub const BATCH_BYTES: usize = 4 << 20;
 
 pub struct Sender {
-    pub remote: Remote,
+    pub remote: RemoteClient,
     pub max_size: usize,
     /// A batch above this size accepts no more events.
     pub full_bytes: usize,

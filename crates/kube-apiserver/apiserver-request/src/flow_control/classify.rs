@@ -28,7 +28,7 @@ enum Distinguisher {
 }
 
 /// Prepares the FlowSchemas and sorts them in matching order.
-pub fn schemas(objects: Vec<FlowSchema>) -> Vec<Schema> {
+pub fn sorted_schemas(objects: Vec<FlowSchema>) -> Vec<Schema> {
     let mut schemas: Vec<Schema> = objects.into_iter().map(Schema::new).collect();
     schemas.sort_by(|a, b| (a.precedence, &a.name).cmp(&(b.precedence, &b.name)));
     schemas
@@ -55,15 +55,15 @@ impl Schema {
         self.rules.iter().any(|rules| {
             rules.subjects.iter().any(|subject| subject_matches(subject, user))
                 && if info.is_resource {
-                    rules.resource_rules.iter().flatten().any(|rule| covers(rule, info))
+                    rules.resource_rules.iter().flatten().any(|rule| resource_rule_matches(rule, info))
                 } else {
-                    rules.non_resource_rules.iter().flatten().any(|rule| covers_path(rule, info))
+                    rules.non_resource_rules.iter().flatten().any(|rule| path_rule_matches(rule, info))
                 }
         })
     }
 
     /// Returns the hash that identifies the request's flow within this FlowSchema.
-    pub fn flow(&self, user: &User, info: &RequestInfo) -> u64 {
+    pub fn flow_hash(&self, user: &User, info: &RequestInfo) -> u64 {
         let distinguisher = match self.distinguisher {
             Distinguisher::Nothing => "",
             Distinguisher::User => &user.name,
@@ -92,7 +92,7 @@ fn matches_any(list: &[String], wanted: &str) -> bool {
     list.iter().any(|item| item == "*" || item == wanted)
 }
 
-fn covers(rule: &ResourcePolicyRule, info: &RequestInfo) -> bool {
+fn resource_rule_matches(rule: &ResourcePolicyRule, info: &RequestInfo) -> bool {
     let names = |item: &String| match item.split_once('/') {
         Some(parts) => parts == (&*info.resource, &*info.subresource),
         None => item == "*" || (info.subresource.is_empty() && *item == info.resource),
@@ -107,7 +107,7 @@ fn covers(rule: &ResourcePolicyRule, info: &RequestInfo) -> bool {
         && place
 }
 
-fn covers_path(rule: &NonResourcePolicyRule, info: &RequestInfo) -> bool {
+fn path_rule_matches(rule: &NonResourcePolicyRule, info: &RequestInfo) -> bool {
     let fits = |url: &String| match url.strip_suffix('*') {
         Some(prefix) => info.path.starts_with(prefix),
         None => info
@@ -133,7 +133,7 @@ mod tests {
     #[test]
     fn requests_find_upstreams_schemas() {
         let objects = defaults::schemas().into_iter().map(|object| serde_json::from_value(object).expect("a schema"));
-        let schemas = schemas(objects.collect());
+        let schemas = sorted_schemas(objects.collect());
         let check = |user: &User, method: Method, path: &str, expected: &str| {
             let info = RequestInfo::parse(&method, path, &Query::parse(""));
             let found = schemas.iter().find(|schema| schema.matches(user, &info)).map(|schema| schema.name.as_str());
@@ -159,7 +159,11 @@ mod tests {
         };
         let default = schemas.iter().find(|schema| schema.name == "global-default").expect("there");
         let ann_user = user("ann", &[everybody]);
-        assert_eq!(default.flow(&ann_user, &ann("a")), default.flow(&ann_user, &ann("b")), "one flow for a user");
-        assert_ne!(default.flow(&ann_user, &ann("a")), default.flow(&user("bob", &[]), &ann("a")));
+        assert_eq!(
+            default.flow_hash(&ann_user, &ann("a")),
+            default.flow_hash(&ann_user, &ann("b")),
+            "one flow for a user"
+        );
+        assert_ne!(default.flow_hash(&ann_user, &ann("a")), default.flow_hash(&user("bob", &[]), &ann("a")));
     }
 }

@@ -29,14 +29,15 @@ pub fn levels() -> Vec<Value> {
 
 pub fn schemas() -> Vec<Value> {
     let everybody = || groups(&["system:unauthenticated", "system:authenticated"]);
-    let leases = || resources(&["get", "create", "update"], "coordination.k8s.io", &["leases"], false);
+    let leases = || resource_rule(&["get", "create", "update"], "coordination.k8s.io", &["leases"], false);
     let accounts = || json!([account("*")]);
     let node_rules = json!([
-        resources(&["*"], "", &["nodes", "nodes/status"], true),
-        resources(&["*"], "coordination.k8s.io", &["leases"], false)
+        resource_rule(&["*"], "", &["nodes", "nodes/status"], true),
+        resource_rule(&["*"], "coordination.k8s.io", &["leases"], false)
     ]);
-    let manager = users(&["system:kube-controller-manager"]);
-    let leaders = json!([user("system:kube-controller-manager"), user("system:kube-scheduler"), account("*")]);
+    let manager = user_subjects(&["system:kube-controller-manager"]);
+    let leaders =
+        json!([user_subject("system:kube-controller-manager"), user_subject("system:kube-scheduler"), account("*")]);
     let probes = json!([{"subjects": everybody(), "nonResourceRules":
         [{"verbs": ["get"], "nonResourceURLs": ["/healthz", "/readyz", "/livez"]}]}]);
     vec![
@@ -47,7 +48,13 @@ pub fn schemas() -> Vec<Value> {
         schema("system-node-high", "node-high", 400, "ByUser", rule_set(groups(&["system:nodes"]), node_rules)),
         schema("system-nodes", "system", 500, "ByUser", match_all(groups(&["system:nodes"]))),
         schema("kube-controller-manager", "workload-high", 800, "ByNamespace", match_all(manager)),
-        schema("kube-scheduler", "workload-high", 800, "ByNamespace", match_all(users(&["system:kube-scheduler"]))),
+        schema(
+            "kube-scheduler",
+            "workload-high",
+            800,
+            "ByNamespace",
+            match_all(user_subjects(&["system:kube-scheduler"])),
+        ),
         schema("kube-system-service-accounts", "workload-high", 900, "ByNamespace", match_all(accounts())),
         schema("service-accounts", "workload-low", 9000, "ByUser", match_all(groups(&["system:serviceaccounts"]))),
         schema("global-default", "global-default", 9900, "ByUser", match_all(everybody())),
@@ -69,12 +76,12 @@ fn schema(name: &str, level: &str, precedence: i32, by: &str, rules: Value) -> V
     object("FlowSchema", name, spec)
 }
 
-fn user(name: &str) -> Value {
+fn user_subject(name: &str) -> Value {
     json!({"kind": "User", "user": {"name": name}})
 }
 
-fn users(names: &[&str]) -> Value {
-    names.iter().map(|name| user(name)).collect()
+fn user_subjects(names: &[&str]) -> Value {
+    names.iter().map(|name| user_subject(name)).collect()
 }
 
 fn groups(names: &[&str]) -> Value {
@@ -85,7 +92,7 @@ fn account(name: &str) -> Value {
     json!({"kind": "ServiceAccount", "serviceAccount": {"name": name, "namespace": "kube-system"}})
 }
 
-fn resources(verbs: &[&str], group: &str, resources: &[&str], cluster: bool) -> Value {
+fn resource_rule(verbs: &[&str], group: &str, resources: &[&str], cluster: bool) -> Value {
     let mut rule = json!({"verbs": verbs, "apiGroups": [group], "resources": resources, "namespaces": ["*"]});
     if cluster {
         rule["clusterScope"] = true.into();
@@ -95,7 +102,7 @@ fn resources(verbs: &[&str], group: &str, resources: &[&str], cluster: bool) -> 
 
 /// Returns the rules that match all requests of these subjects.
 fn match_all(subjects: Value) -> Value {
-    let resources = resources(&["*"], "*", &["*"], true);
+    let resources = resource_rule(&["*"], "*", &["*"], true);
     json!([{"subjects": subjects, "resourceRules": [resources],
         "nonResourceRules": [{"verbs": ["*"], "nonResourceURLs": ["*"]}]}])
 }

@@ -16,7 +16,7 @@ pub const LEVELS: &str = "prioritylevelconfigurations";
 pub fn fixed_spec(wanted: &Value, given: &Value) -> Value {
     let mut spec = wanted["spec"].clone();
     if spec["type"] == "Exempt" {
-        meta::copy(&mut spec, &given["spec"], "exempt");
+        meta::copy_field(&mut spec, &given["spec"], "exempt");
     }
     spec
 }

@@ -73,11 +73,11 @@ impl FlowMetrics {
     }
 
     pub(crate) fn executing(&self, labels: &FlowLabels, seats: usize) -> [GaugeGuard; 2] {
-        let seats = GaugeGuard::by(self.seats.of(labels.values()), i64::try_from(seats).unwrap_or(i64::MAX));
+        let seats = GaugeGuard::with_count(self.seats.of(labels.values()), i64::try_from(seats).unwrap_or(i64::MAX));
         [GaugeGuard::new(self.executing.of(labels.values())), seats]
     }
 
-    pub fn waited(&self, labels: &FlowLabels, execute: bool, since: Instant) {
+    pub fn record_wait(&self, labels: &FlowLabels, execute: bool, since: Instant) {
         self.waited.of(labels.values_with(bool_label(execute))).observe(since.elapsed().as_secs_f64());
     }
 }

@@ -37,7 +37,7 @@ const WAIT_TIMEOUT_DIVISOR: u32 = 4;
 /// Requests that may wait for slow webhooks without a seat, as a multiple of the total number of seats.
 const PARKED_PER_SEAT: usize = 4;
 
-pub struct Flow {
+pub struct FlowController {
     total: usize,
     parked: Arc<Semaphore>,
     config: ArcSwap<Config>,
@@ -60,14 +60,14 @@ struct Level {
 
 /// The FlowSchema and priority level of a request, for the response headers.
 #[derive(Clone, Debug)]
-pub struct Classified {
+pub struct Classification {
     pub schema_uid: HeaderValue,
     pub level_uid: HeaderValue,
 }
 
 /// The seats of a running request, released on drop.
 pub struct Seat {
-    flow: Arc<Flow>,
+    flow: Arc<FlowController>,
     level: String,
     hash: u64,
     width: usize,
@@ -77,7 +77,7 @@ pub struct Seat {
 
 impl Seat {
     /// Takes a permit to wait for a slow webhook without a seat. Returns `None` if too many requests already do that.
-    pub(crate) fn try_park(&self) -> Option<OwnedSemaphorePermit> {
+    pub(crate) fn try_reserve_webhook_wait(&self) -> Option<OwnedSemaphorePermit> {
         self.flow.parked.clone().try_acquire_owned().ok()
     }
 }
@@ -85,14 +85,14 @@ impl Seat {
 impl Drop for Seat {
     fn drop(&mut self) {
         let mut seats = self.flow.seats.lock();
-        seats.charge(&self.level, self.hash, self.width, self.acquired_at.elapsed());
+        seats.charge_seat_time(&self.level, self.hash, self.width, self.acquired_at.elapsed());
         let started = seats.release(&self.level, self.width);
         drop(seats);
-        self.flow.wake(started);
+        self.flow.wake_dispatched(started);
     }
 }
 
-impl Flow {
+impl FlowController {
     /// `total` is the number of seats of all priority levels together.
     pub fn new(total: usize) -> Arc<Self> {
         Arc::new(Self {
@@ -118,20 +118,20 @@ impl Flow {
             .collect();
         let limits = levels.iter().filter_map(|(name, level)| Some((name.clone(), level.limits.clone()?)));
         let started = self.seats.lock().configure(limits.collect());
-        self.wake(started);
-        self.config.store(Arc::new(Config { schemas: classify::schemas(schemas), levels }));
+        self.wake_dispatched(started);
+        self.config.store(Arc::new(Config { schemas: classify::sorted_schemas(schemas), levels }));
     }
 
     /// Waits for a seat; logs and other streams need none. Also returns the request's classification, even if it is
     /// rejected.
-    pub async fn enter(
+    pub async fn classify_and_admit(
         self: &Arc<Self>,
         user: &User,
         info: &RequestInfo,
         objects: usize,
         timeout: Duration,
         metrics: &FlowMetrics,
-    ) -> (Option<Classified>, Result<Option<Seat>, ApiError>) {
+    ) -> (Option<Classification>, Result<Option<Seat>, ApiError>) {
         let config = self.config.load_full();
         // A FlowSchema whose priority level does not exist is skipped.
         let mut matching = config.schemas.iter().filter(|schema| schema.matches(user, info));
@@ -141,18 +141,20 @@ impl Flow {
             return (None, Ok(None));
         };
         let header = |uid: &str| HeaderValue::from_str(uid).expect("a uid is a valid header value");
-        let classified = Classified { schema_uid: header(&schema.uid), level_uid: header(&level.uid) };
+        let classified = Classification { schema_uid: header(&schema.uid), level_uid: header(&level.uid) };
         let labels = FlowLabels { priority_level: schema.level.clone(), flow_schema: schema.name.clone() };
         let Some(limits) = level.limits.as_ref().filter(|_| info.verb == "watch" || !info.is_long_running()) else {
             metrics.dispatched(&labels);
             return (Some(classified), Ok(None));
         };
-        let width = width(info, objects).min(limits.seats.max(1));
-        let entered = self.seat(labels, schema.flow(user, info), width, timeout / WAIT_TIMEOUT_DIVISOR, metrics).await;
+        let width = seats_needed(info, objects).min(limits.seats.max(1));
+        let entered = self
+            .acquire_seat(labels, schema.flow_hash(user, info), width, timeout / WAIT_TIMEOUT_DIVISOR, metrics)
+            .await;
         (Some(classified), entered.map(Some))
     }
 
-    async fn seat(
+    async fn acquire_seat(
         self: &Arc<Self>,
         labels: FlowLabels,
         flow: u64,
@@ -166,14 +168,14 @@ impl Flow {
         // has a sender.
         let offer = {
             let mut seats = self.seats.lock();
-            let offer = seats.offer(&labels.priority_level, flow, width, || id);
+            let offer = seats.request_seats(&labels.priority_level, flow, width, || id);
             if offer == SeatDecision::Wait {
                 self.waiting.lock().insert(id, sender);
             }
             offer
         };
         let refused = |reason: &str| {
-            metrics.waited(&labels, false, came);
+            metrics.record_wait(&labels, false, came);
             metrics.rejected(&labels, reason);
             Err(ApiError::too_many_requests("Too many requests, please try again later.", 1))
         };
@@ -192,7 +194,7 @@ impl Flow {
             }
         }
         metrics.dispatched(&labels);
-        metrics.waited(&labels, true, came);
+        metrics.record_wait(&labels, true, came);
         let counted = metrics.executing(&labels, width);
         Ok(Seat {
             flow: self.clone(),
@@ -204,7 +206,7 @@ impl Flow {
         })
     }
 
-    fn wake(&self, started: Vec<u64>) {
+    fn wake_dispatched(&self, started: Vec<u64>) {
         let mut waiting = self.waiting.lock();
         for sender in started.into_iter().filter_map(|id| waiting.remove(&id)) {
             // A request that was cancelled meanwhile releases its seat itself.
@@ -215,7 +217,7 @@ impl Flow {
 
 /// A request's position in a queue. Dropping it, as when the client disconnects, leaves the queue.
 struct QueueEntry<'a> {
-    flow: &'a Flow,
+    flow: &'a FlowController,
     level: &'a str,
     id: u64,
     width: usize,
@@ -229,9 +231,9 @@ impl QueueEntry<'_> {
         let (waited, started) = {
             let mut seats = self.flow.seats.lock();
             // Releasing zero seats dispatches the requests queued behind this one, which may fit now.
-            (seats.leave(self.level, &self.id), seats.release(self.level, 0))
+            (seats.remove_from_queue(self.level, &self.id), seats.release(self.level, 0))
         };
-        self.flow.wake(started);
+        self.flow.wake_dispatched(started);
         self.has_left_queue |= waited;
         waited
     }
@@ -241,12 +243,12 @@ impl Drop for QueueEntry<'_> {
     fn drop(&mut self) {
         if !self.has_left_queue && !self.leave() {
             let started = self.flow.seats.lock().release(self.level, self.width);
-            self.flow.wake(started);
+            self.flow.wake_dispatched(started);
         }
     }
 }
 
-fn width(info: &RequestInfo, objects: usize) -> usize {
+fn seats_needed(info: &RequestInfo, objects: usize) -> usize {
     if info.verb == "list" { objects.div_ceil(OBJECTS_PER_SEAT).clamp(1, MAX_SEATS_PER_REQUEST) } else { 1 }
 }
 
@@ -282,8 +284,8 @@ mod tests {
 
     use super::*;
 
-    fn flow(total: usize) -> Arc<Flow> {
-        let flow = Flow::new(total);
+    fn flow(total: usize) -> Arc<FlowController> {
+        let flow = FlowController::new(total);
         let typed = |object: serde_json::Value, uid: usize| {
             let mut object = object;
             object["metadata"]["uid"] = uid.to_string().into();
@@ -303,7 +305,7 @@ mod tests {
         let (flow, metrics) = (flow(1), health.metrics().register(FlowMetrics::register));
         let user = User { name: "ann".to_owned(), groups: vec!["system:authenticated".to_owned()], ..User::default() };
         let info = RequestInfo::parse(&Method::GET, "/api/v1/pods/a", &Query::parse(""));
-        let enter = || flow.enter(&user, &info, 0, Duration::from_secs(60), &metrics);
+        let enter = || flow.classify_and_admit(&user, &info, 0, Duration::from_secs(60), &metrics);
         let (classified, first) = enter().await;
         assert!(classified.is_some());
         let first = first.expect("a seat").expect("one to hold");
@@ -320,7 +322,7 @@ mod tests {
         assert_eq!(dump("dump_queues").lines().filter(|line| line.ends_with(", 1")).count(), 1);
         drop(first);
         assert!(waits.await.1.expect("a seat").is_some());
-        assert_eq!(flow.seats.lock().counts("global-default"), (0, 0));
+        assert_eq!(flow.seats.lock().used_and_waiting("global-default"), (0, 0));
         assert!(flow.waiting.lock().is_empty());
     }
 

@@ -33,14 +33,14 @@ pub struct Queuing {
 }
 
 #[derive(Debug)]
-struct Waiting<T> {
+struct QueuedRequest<T> {
     ticket: T,
     width: usize,
 }
 
 #[derive(Debug)]
 struct Queue<T> {
-    waiting: VecDeque<Waiting<T>>,
+    waiting: VecDeque<QueuedRequest<T>>,
     /// The seat time that the queue has used, in microseconds. An empty queue restarts from the level's clock.
     seat_time_us: u64,
 }
@@ -66,7 +66,7 @@ pub struct Seats<T> {
 
 /// The state of a level, in seats, for metrics and debug output.
 #[derive(Debug)]
-pub struct Load {
+pub struct LevelUsage {
     pub name: String,
     pub nominal: usize,
     /// The seats left when the level lends all that it may. `upper` is its seats when it borrows all that it may.
@@ -117,7 +117,7 @@ impl<T: PartialEq> Seats<T> {
     }
 
     /// Requests `width` seats for a request of `flow`.
-    pub fn offer(&mut self, level: &str, flow: u64, width: usize, ticket: impl FnOnce() -> T) -> SeatDecision {
+    pub fn request_seats(&mut self, level: &str, flow: u64, width: usize, ticket: impl FnOnce() -> T) -> SeatDecision {
         let free = self.has_free_seats(level, width);
         let Some(found) = self.levels.get_mut(level) else { return SeatDecision::Run };
         if free && found.waiting == 0 {
@@ -138,13 +138,13 @@ impl<T: PartialEq> Seats<T> {
         if queue.waiting.is_empty() {
             queue.seat_time_us = queue.seat_time_us.max(clock);
         }
-        queue.waiting.push_back(Waiting { ticket: ticket(), width });
+        queue.waiting.push_back(QueuedRequest { ticket: ticket(), width });
         found.waiting += 1;
         SeatDecision::Wait
     }
 
     /// Charges a flow's queues for `width` seats held for `took`, if other requests are waiting.
-    pub fn charge(&mut self, level: &str, flow: u64, width: usize, took: Duration) {
+    pub fn charge_seat_time(&mut self, level: &str, flow: u64, width: usize, took: Duration) {
         let Some(level) = self.levels.get_mut(level).filter(|level| level.waiting > 0) else { return };
         let Some(Queuing { queues, hand_size, .. }) = level.limits.queuing else { return };
         let each = (took.as_micros() * width as u128 / hand_size as u128) as u64;
@@ -161,7 +161,7 @@ impl<T: PartialEq> Seats<T> {
     }
 
     /// Removes a request from its queue, and returns whether it was still waiting.
-    pub fn leave(&mut self, level: &str, ticket: &T) -> bool {
+    pub fn remove_from_queue(&mut self, level: &str, ticket: &T) -> bool {
         let Some(level) = self.levels.get_mut(level) else { return false };
         for queue in &mut level.queues {
             if let Some(at) = queue.waiting.iter().position(|waiting| waiting.ticket == *ticket) {
@@ -173,8 +173,8 @@ impl<T: PartialEq> Seats<T> {
         false
     }
 
-    pub fn loads(&self) -> Vec<Load> {
-        let load = |(name, level): (&String, &Level<T>)| Load {
+    pub fn level_usages(&self) -> Vec<LevelUsage> {
+        let load = |(name, level): (&String, &Level<T>)| LevelUsage {
             name: name.clone(),
             nominal: level.limits.seats,
             lower: level.reserved_seats(),
@@ -188,7 +188,7 @@ impl<T: PartialEq> Seats<T> {
 
     /// Returns the number of seats in use and of queued requests in a level.
     #[cfg(test)]
-    pub fn counts(&self, level: &str) -> (usize, usize) {
+    pub fn used_and_waiting(&self, level: &str) -> (usize, usize) {
         self.levels.get(level).map_or((0, 0), |level| (level.used, level.waiting))
     }
 
@@ -205,7 +205,7 @@ impl<T: PartialEq> Seats<T> {
                 self.has_free_seats(name, width).then(|| (name.clone(), at))
             });
             let Some((name, at)) = next else { return started };
-            started.extend(self.levels.get_mut(&name).and_then(|level| level.take(at)));
+            started.extend(self.levels.get_mut(&name).and_then(|level| level.dispatch_from_queue(at)));
         }
     }
 
@@ -240,9 +240,9 @@ impl<T> Level<T> {
         queues.min_by_key(|(_, queue)| queue.seat_time_us).map(|(at, _)| at)
     }
 
-    fn take(&mut self, at: usize) -> Option<T> {
+    fn dispatch_from_queue(&mut self, at: usize) -> Option<T> {
         let queue = &mut self.queues[at];
-        let Waiting { ticket, width } = queue.waiting.pop_front()?;
+        let QueuedRequest { ticket, width } = queue.waiting.pop_front()?;
         self.clock = queue.seat_time_us;
         queue.seat_time_us += width as u64 * INITIAL_CHARGE_US;
         self.waiting -= 1;
@@ -302,22 +302,22 @@ mod tests {
     #[test]
     fn levels_borrow_what_is_lent_and_no_more() {
         let mut seats = seats(10, &[("a", limits(5, 5, Some(QUEUING))), ("b", limits(5, 2, None))]);
-        let run = (0..8).filter(|n| seats.offer("a", 1, 1, || *n) == SeatDecision::Run).count();
+        let run = (0..8).filter(|n| seats.request_seats("a", 1, 1, || *n) == SeatDecision::Run).count();
         assert_eq!(run, 7, "three of b's seats are its own");
-        let run = (0..5).filter(|n| seats.offer("b", 1, 1, || *n) == SeatDecision::Run).count();
+        let run = (0..5).filter(|n| seats.request_seats("b", 1, 1, || *n) == SeatDecision::Run).count();
         assert_eq!(run, 3);
-        assert_eq!(seats.offer("b", 1, 1, || 9), SeatDecision::Refused("concurrency-limit"));
-        assert_eq!((seats.counts("a"), seats.release("a", 1)), ((7, 1), vec![7]));
+        assert_eq!(seats.request_seats("b", 1, 1, || 9), SeatDecision::Refused("concurrency-limit"));
+        assert_eq!((seats.used_and_waiting("a"), seats.release("a", 1)), ((7, 1), vec![7]));
     }
 
     #[test]
     fn a_flood_does_not_keep_others_waiting() {
         let mut seats = seats(1, &[("a", limits(1, 0, Some(Queuing { queues: 64, hand_size: 1, length: 100 })))]);
-        assert_eq!(seats.offer("a", 1, 1, || 0), SeatDecision::Run);
+        assert_eq!(seats.request_seats("a", 1, 1, || 0), SeatDecision::Run);
         for n in 1..=50 {
-            assert_eq!(seats.offer("a", 1, 1, || n), SeatDecision::Wait);
+            assert_eq!(seats.request_seats("a", 1, 1, || n), SeatDecision::Wait);
         }
-        assert_eq!(seats.offer("a", 2, 1, || 100), SeatDecision::Wait);
+        assert_eq!(seats.request_seats("a", 2, 1, || 100), SeatDecision::Wait);
         let order: Vec<u32> = (0..3).flat_map(|_| seats.release("a", 1)).collect();
         assert!(order.contains(&100), "{order:?}");
     }
@@ -326,20 +326,20 @@ mod tests {
     fn queues_are_bounded_and_can_be_left() {
         let queuing = Queuing { queues: 1, hand_size: 1, length: 2 };
         let mut seats = seats(1, &[("a", limits(1, 0, Some(queuing)))]);
-        let offers: Vec<SeatDecision> = (0..4).map(|n| seats.offer("a", 1, 1, || n)).collect();
+        let offers: Vec<SeatDecision> = (0..4).map(|n| seats.request_seats("a", 1, 1, || n)).collect();
         assert_eq!(
             offers,
             [SeatDecision::Run, SeatDecision::Wait, SeatDecision::Wait, SeatDecision::Refused("queue-full")]
         );
-        assert!(seats.leave("a", &1) && !seats.leave("a", &1));
+        assert!(seats.remove_from_queue("a", &1) && !seats.remove_from_queue("a", &1));
         assert_eq!(seats.release("a", 1), [2]);
     }
 
     #[test]
     fn a_deleted_level_finishes_its_requests() {
         let mut seats = seats(1, &[("a", limits(1, 0, Some(QUEUING)))]);
-        assert_eq!(seats.offer("a", 1, 1, || 0), SeatDecision::Run);
-        assert_eq!(seats.offer("a", 1, 1, || 1), SeatDecision::Wait);
+        assert_eq!(seats.request_seats("a", 1, 1, || 0), SeatDecision::Run);
+        assert_eq!(seats.request_seats("a", 1, 1, || 1), SeatDecision::Wait);
         seats.configure(BTreeMap::new());
         assert_eq!(seats.release("a", 1), [1]);
         seats.release("a", 1);
@@ -349,9 +349,9 @@ mod tests {
     #[test]
     fn a_wide_request_is_not_starved() {
         let mut seats = seats(4, &[("a", limits(4, 0, Some(QUEUING)))]);
-        assert_eq!(seats.offer("a", 1, 3, || 0), SeatDecision::Run);
-        assert_eq!(seats.offer("a", 1, 10, || 1), SeatDecision::Wait);
-        assert_eq!(seats.offer("a", 2, 1, || 2), SeatDecision::Wait, "it does not overtake");
+        assert_eq!(seats.request_seats("a", 1, 3, || 0), SeatDecision::Run);
+        assert_eq!(seats.request_seats("a", 1, 10, || 1), SeatDecision::Wait);
+        assert_eq!(seats.request_seats("a", 2, 1, || 2), SeatDecision::Wait, "it does not overtake");
         assert_eq!(seats.release("a", 3), [1]);
         assert_eq!(seats.release("a", 10), [2]);
     }
@@ -361,11 +361,11 @@ mod tests {
         let mut seats = seats(1, &[("a", limits(1, 0, Some(Queuing { queues: 8, hand_size: 1, length: 9 })))]);
         // One number serves as the flow, its tickets, and the duration of its requests in milliseconds.
         let (mut running, mut slow) = (100, 0);
-        [100, 100, 100, 10, 10].into_iter().for_each(|flow| _ = seats.offer("a", flow.into(), 1, || flow));
+        [100, 100, 100, 10, 10].into_iter().for_each(|flow| _ = seats.request_seats("a", flow.into(), 1, || flow));
         for _ in 0..100 {
             slow += usize::from(running == 100);
-            seats.charge("a", running.into(), 1, Duration::from_millis(running.into()));
-            seats.offer("a", running.into(), 1, || running);
+            seats.charge_seat_time("a", running.into(), 1, Duration::from_millis(running.into()));
+            seats.request_seats("a", running.into(), 1, || running);
             running = seats.release("a", 1)[0];
         }
         assert!((9..=11).contains(&slow), "{slow}");

@@ -23,9 +23,9 @@ use parking_lot::Mutex;
 
 use self::conversions::Conversions;
 use crate::audit::context::RequestHead;
-use crate::audit::{AuditContext, Auditor, Receipt};
-use crate::connections::Caller;
-use crate::flow_control::{Classified, Seat};
+use crate::audit::{AuditContext, Auditor, DeliveryReceipt};
+use crate::connections::ClientConnection;
+use crate::flow_control::{Classification, Seat};
 
 /// The most warnings in a response, because clients limit the size of headers.
 const MAX_WARNINGS: usize = 64;
@@ -34,12 +34,12 @@ const MAX_WARNINGS: usize = 64;
 const MAX_TOTAL_WARNING_CHARS: usize = 4096;
 const TRUNCATED_WARNING_CHARS: usize = 256;
 /// A larger object may take seconds to validate or to merge.
-const HEAVY_BYTES: usize = 64 << 10;
+const LARGE_OBJECT_BYTES: usize = 64 << 10;
 /// How long a request keeps its seat while it waits for admission webhooks.
 const SLOW_WEBHOOK_THRESHOLD: Duration = Duration::from_millis(500);
 
 pub struct Request {
-    pub caller: Arc<Caller>,
+    pub caller: Arc<ClientConnection>,
     pub method: Method,
     pub uri: Uri,
     pub headers: HeaderMap,
@@ -54,7 +54,7 @@ pub struct Request {
     pub latest: Option<u64>,
     pub audit_id: HeaderValue,
     /// The request's FlowSchema and priority level.
-    pub classified: Option<Classified>,
+    pub classified: Option<Classification>,
     /// The flow control seat. A handler that continues after the response has begun takes it.
     pub seat: Mutex<Option<Seat>>,
     /// The permit that the request holds after it has released its seat to wait for a slow webhook.
@@ -74,7 +74,7 @@ pub struct Request {
 impl Request {
     pub fn new(
         request: http::Request<Incoming>,
-        caller: Arc<Caller>,
+        caller: Arc<ClientConnection>,
         info: RequestInfo,
         query: Query,
         audit_id: HeaderValue,
@@ -124,7 +124,7 @@ impl Request {
     }
 
     /// Starts auditing the request, unless the policy excludes it. `user` is `None` if authentication failed.
-    pub fn begin_audit(&self, auditor: Option<&Arc<Auditor>>, user: Option<&User>) -> Receipt {
+    pub fn begin_audit(&self, auditor: Option<&Arc<Auditor>>, user: Option<&User>) -> DeliveryReceipt {
         let head = || RequestHead {
             info: &self.info,
             uri: &self.uri,
@@ -157,13 +157,13 @@ impl Request {
 
     /// Reports that `bytes` are about to be processed. A large amount marks the request as heavy.
     pub async fn report_work_size(&self, bytes: usize) {
-        if bytes > HEAVY_BYTES && !self.is_heavy.swap(true, Ordering::Relaxed) {
+        if bytes > LARGE_OBJECT_BYTES && !self.is_heavy.swap(true, Ordering::Relaxed) {
             tokio::task::yield_now().await;
         }
     }
 
     /// Runs the request's handler. Once the request is marked as heavy, it runs off the async workers.
-    pub async fn drive<T>(&self, handler: impl Future<Output = T>) -> T {
+    pub async fn run_handler<T>(&self, handler: impl Future<Output = T>) -> T {
         let mut handler = std::pin::pin!(handler);
         std::future::poll_fn(|cx| {
             let mut poll = || handler.as_mut().poll(cx);
@@ -173,7 +173,7 @@ impl Request {
     }
 
     /// Awaits `others`, and excludes the time from the latency for which the server is responsible.
-    pub async fn wait_for<T>(&self, others: impl Future<Output = T>) -> T {
+    pub async fn exclude_from_latency<T>(&self, others: impl Future<Output = T>) -> T {
         let start = Instant::now();
         let outcome = others.await;
         *self.waited.lock() += start.elapsed();
@@ -183,24 +183,24 @@ impl Request {
     /// Awaits admission webhooks, excluding their latency. If they are slow, a small request releases its seat, so a
     /// webhook that hangs does not stall the requests it does not match.
     pub async fn wait_for_webhooks<T>(&self, calls: impl Future<Output = T>) -> T {
-        let mut calls = std::pin::pin!(self.wait_for(calls));
+        let mut calls = std::pin::pin!(self.exclude_from_latency(calls));
         if let Ok(outcome) = tokio::time::timeout(SLOW_WEBHOOK_THRESHOLD, &mut calls).await {
             return outcome;
         }
-        self.park();
+        self.release_seat_for_webhook();
         calls.await
     }
 
-    fn park(&self) {
+    fn release_seat_for_webhook(&self) {
         let mut seat = self.seat.lock();
         if !self.is_heavy.load(Ordering::Relaxed)
-            && let Some(permit) = seat.as_ref().and_then(Seat::try_park)
+            && let Some(permit) = seat.as_ref().and_then(Seat::try_reserve_webhook_wait)
         {
             (*seat, *self.parked.lock()) = (None, Some(permit));
         }
     }
 
-    pub fn waited(&self) -> Duration {
+    pub fn time_waited(&self) -> Duration {
         *self.waited.lock()
     }
 

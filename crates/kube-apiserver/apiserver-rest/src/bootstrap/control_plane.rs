@@ -19,7 +19,7 @@ use crate::write::{WriteContext, loopback};
 
 const NAMESPACES: &[&str] = &["kube-system", "kube-public", "kube-node-lease", "default"];
 /// How often a server renews its endpoint lease, and how long the lease lasts.
-const INTERVAL: Duration = Duration::from_secs(5);
+const LEASE_RENEW_INTERVAL: Duration = Duration::from_secs(5);
 const ENDPOINT_LEASE_TTL: Duration = Duration::from_secs(15);
 const REMOVE_ENDPOINT_TIMEOUT: Duration = Duration::from_secs(2);
 /// How often ClusterIP allocations are repaired. Upstream uses the same interval.
@@ -59,7 +59,7 @@ pub async fn bootstrap(api: &dyn ControlPlaneContext) -> Result<(), ApiError> {
         "apiVersion": "networking.k8s.io/v1", "kind": "ServiceCIDR", "metadata": {"name": cluster_ips::DEFAULT_RANGE},
         "spec": {"cidrs": cidrs},
     });
-    ensure(api, ("networking.k8s.io", "v1", "servicecidrs"), range, &with_second_family).await?;
+    ensure(api, ("networking.k8s.io", "v1", "servicecidrs"), range, &with_second_ip_family).await?;
     let ranges = api.kind("networking.k8s.io", "v1", "servicecidrs");
     loopback::change(api, ranges, "", cluster_ips::DEFAULT_RANGE, Rules::Status, &mark_ready).await?;
     cluster_ips::repair(api).await?;
@@ -119,7 +119,7 @@ fn mark_ready(old: &Value) -> Value {
 }
 
 /// Adds a range of the second IP family. Nothing else in the default ServiceCIDR can change.
-fn with_second_family(old: &Value, wanted: &Value) -> Value {
+fn with_second_ip_family(old: &Value, wanted: &Value) -> Value {
     let grows = old["spec"]["cidrs"] == json!([wanted["spec"]["cidrs"][0]]);
     with_fields(old, wanted, if grows { &["/spec/cidrs"] } else { &[] })
 }
@@ -142,8 +142,8 @@ pub async fn repair_node_ports(api: &dyn ControlPlaneContext, stop: Cancellation
 pub async fn run(api: &dyn ControlPlaneContext, stop: CancellationToken) {
     let kept = async {
         loop {
-            tokio::time::sleep(INTERVAL).await;
-            if is_incomplete(api)
+            tokio::time::sleep(LEASE_RENEW_INTERVAL).await;
+            if lacks_bootstrap_object(api)
                 && let Err(error) = Box::pin(bootstrap(api)).await
             {
                 tracing::warn!(%error, "failed to recreate the system namespaces or the default ServiceCIDR");
@@ -157,7 +157,7 @@ pub async fn run(api: &dyn ControlPlaneContext, stop: CancellationToken) {
 }
 
 /// Returns whether a bootstrap object is missing. Node Leases need their namespace, and Services need the ServiceCIDR.
-fn is_incomplete(api: &dyn ControlPlaneContext) -> bool {
+fn lacks_bootstrap_object(api: &dyn ControlPlaneContext) -> bool {
     NAMESPACES.iter().any(|name| api.cached("namespaces").get(name).is_none())
         || api.cached("servicecidrs").get(cluster_ips::DEFAULT_RANGE).is_none()
 }
@@ -177,7 +177,7 @@ pub async fn remove_own_endpoint(api: &dyn ControlPlaneContext, shutdown_request
                 leased_addresses(api).await?
             }
         };
-        let published: BoxFuture<'_, _> = Box::pin(publish(api, others));
+        let published: BoxFuture<'_, _> = Box::pin(publish_endpoints(api, others));
         published.await
     };
     if !matches!(tokio::time::timeout(REMOVE_ENDPOINT_TIMEOUT, left).await, Ok(Ok(()))) {
@@ -195,7 +195,7 @@ fn endpoint_lease_prefix(api: &dyn ControlPlaneContext) -> String {
 
 pub async fn reconcile(api: &dyn ControlPlaneContext) -> Result<(), ApiError> {
     let port = api.advertised().port();
-    let (first, _) = cluster_ips::bounds(api.service_ranges()[0]).expect("its size was checked with the flag");
+    let (first, _) = cluster_ips::usable_bounds(api.service_ranges()[0]).expect("its size was checked with the flag");
     let labels = json!({"component": "apiserver", "provider": "kubernetes"});
     let service = json!({
         "apiVersion": "v1", "kind": "Service",
@@ -216,7 +216,7 @@ pub async fn reconcile(api: &dyn ControlPlaneContext) -> Result<(), ApiError> {
             leased_addresses(api).await?
         }
     };
-    publish(api, addresses).await
+    publish_endpoints(api, addresses).await
 }
 
 async fn renew_lease(api: &dyn ControlPlaneContext) -> Result<(), ApiError> {
@@ -228,7 +228,7 @@ async fn renew_lease(api: &dyn ControlPlaneContext) -> Result<(), ApiError> {
     });
     let own = own.to_string();
     let announced = api.store().put_with_ttl(&key, &own, ENDPOINT_LEASE_TTL);
-    tokio::time::timeout(INTERVAL, announced).await.map_err(|_| store::Error::Timeout)??;
+    tokio::time::timeout(LEASE_RENEW_INTERVAL, announced).await.map_err(|_| store::Error::Timeout)??;
     Ok(())
 }
 
@@ -241,7 +241,7 @@ async fn leased_addresses(api: &dyn ControlPlaneContext) -> Result<Vec<String>, 
 
 /// Returns the addresses in the current Endpoints object.
 async fn listed_addresses(api: &dyn ControlPlaneContext) -> Result<Vec<String>, ApiError> {
-    api.caches().fresh().await?;
+    api.caches().wait_until_fresh().await?;
     let endpoints = api.cached("services/endpoints").get("default/kubernetes").map(|entry| entry.value());
     let addresses = endpoints.iter().filter_map(|endpoints| endpoints["subsets"][0]["addresses"].as_array()).flatten();
     Ok(addresses.filter_map(|address| address["ip"].as_str()).map(str::to_owned).collect())
@@ -259,7 +259,7 @@ fn limit_to_count(mut all: Vec<String>, own: String, count: NonZeroUsize) -> Vec
 }
 
 /// Writes the Endpoints and the EndpointSlice. They are never emptied.
-async fn publish(api: &dyn ControlPlaneContext, mut all: Vec<String>) -> Result<(), ApiError> {
+async fn publish_endpoints(api: &dyn ControlPlaneContext, mut all: Vec<String>) -> Result<(), ApiError> {
     let port = api.advertised().port();
     // Pods cannot reach a server on a loopback address.
     all.retain(|address| !address.parse().is_ok_and(|address: IpAddr| address.is_loopback()));

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use api::{ApiError, meta};
 use apiserver_request::flow_control::mandatory::{GROUP, LEVELS, fixed_spec};
-use apiserver_request::flow_control::{Flow, defaults};
+use apiserver_request::flow_control::{FlowController, defaults};
 use apiserver_storage::listers::Listers;
 use daemon::CancellationToken;
 use futures::FutureExt as _;
@@ -47,12 +47,12 @@ async fn ensure(api: &dyn WriteContext, plural: &str, wanted: Value) -> Result<(
 }
 
 /// Runs until stopped.
-pub async fn run(api: &dyn WriteContext, flow: &Flow, stop: CancellationToken) {
+pub async fn run(api: &dyn WriteContext, flow: &FlowController, stop: CancellationToken) {
     let (mut schemas, mut levels) = (api.cached(SCHEMAS).subscribe(), api.cached(LEVELS).subscribe());
     loop {
         schemas.borrow_and_update();
         levels.borrow_and_update();
-        flow.configure(typed(api, SCHEMAS), typed(api, LEVELS));
+        flow.configure(list_cached(api, SCHEMAS), list_cached(api, LEVELS));
         if let Err(error) = reconcile(api).await {
             tracing::warn!(%error, "failed to reconcile FlowSchemas and their status");
         }
@@ -75,15 +75,15 @@ pub async fn run(api: &dyn WriteContext, flow: &Flow, stop: CancellationToken) {
     }
 }
 
-fn typed<T: DeserializeOwned>(api: &dyn Listers, path: &str) -> Vec<T> {
+fn list_cached<T: DeserializeOwned>(api: &dyn Listers, path: &str) -> Vec<T> {
     api.cached(path).all().iter().filter_map(|entry| entry.typed().ok()).collect()
 }
 
 /// Recreates deleted mandatory objects, and marks FlowSchemas whose priority level is missing as dangling.
 async fn reconcile(api: &dyn WriteContext) -> Result<(), ApiError> {
-    let levels: Vec<PriorityLevelConfiguration> = typed(api, LEVELS);
+    let levels: Vec<PriorityLevelConfiguration> = list_cached(api, LEVELS);
     let known: BTreeSet<String> = levels.into_iter().filter_map(|level| level.metadata.name).collect();
-    let schemas: Vec<FlowSchema> = typed(api, SCHEMAS);
+    let schemas: Vec<FlowSchema> = list_cached(api, SCHEMAS);
     let there = |name: &str| schemas.iter().any(|schema| schema.metadata.name.as_deref() == Some(name));
     if !defaults::MANDATORY.iter().all(|name| there(name) && known.contains(*name)) {
         bootstrap(api).await?;

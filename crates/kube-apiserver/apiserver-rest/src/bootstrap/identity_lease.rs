@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use api::{ApiError, meta};
-use apiserver_model::identity::{COMPONENT, host, name};
+use apiserver_model::identity::{COMPONENT, host, identity_for_host};
 use apiserver_storage::store::lease_location::SUPPORT_ANNOTATION;
 use daemon::CancellationToken;
 use jiff::Timestamp;
@@ -20,7 +20,7 @@ const RENEW_INTERVAL: Duration = Duration::from_secs(60);
 /// Renews this server's Lease, and deletes those of servers that have stopped.
 pub async fn run(api: &dyn WriteContext, stop: CancellationToken) {
     let host = host();
-    let holder = format!("{}_{}", name(&host), uuid::Uuid::new_v4());
+    let holder = format!("{}_{}", identity_for_host(&host), uuid::Uuid::new_v4());
     loop {
         if let Err(error) = renew(api, &host, &holder).await {
             tracing::warn!(%error, "failed to renew the API server identity Lease");
@@ -40,7 +40,7 @@ async fn renew(api: &dyn WriteContext, host: &str, holder: &str) -> Result<(), A
     let lease = json!({
         "apiVersion": "coordination.k8s.io/v1", "kind": "Lease",
         "metadata": {
-            "name": name(host), "namespace": NAMESPACE, "labels": labels, "annotations": {SUPPORT_ANNOTATION: holder},
+            "name": identity_for_host(host), "namespace": NAMESPACE, "labels": labels, "annotations": {SUPPORT_ANNOTATION: holder},
         },
         "spec": {"holderIdentity": holder, "leaseDurationSeconds": LEASE_DURATION_SECONDS, "renewTime": format!("{now:.6}")},
     });
@@ -52,7 +52,7 @@ async fn renew(api: &dyn WriteContext, host: &str, holder: &str) -> Result<(), A
     })
     .await?;
     for lease in api.cached("leases").in_namespace(NAMESPACE).iter().map(|entry| entry.value()) {
-        if is_expired(&lease, now) && meta::name(&lease) != name(host) {
+        if is_expired(&lease, now) && meta::name(&lease) != identity_for_host(host) {
             loopback::remove(api, leases, NAMESPACE, meta::name(&lease)).await?;
         }
     }

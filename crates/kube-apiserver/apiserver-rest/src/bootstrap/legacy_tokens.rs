@@ -3,7 +3,7 @@
 use std::collections::HashMap;
 use std::time::{Duration, Instant};
 
-use apiserver_auth::authn::legacy_token::{LAST_USED, Uses};
+use apiserver_auth::authn::legacy_token::{LAST_USED, PendingTokenUses};
 use futures::future::BoxFuture;
 use jiff::Timestamp;
 use serde_json::{Value, json};
@@ -54,7 +54,7 @@ async fn maintain_start_date(api: &dyn WriteContext) {
     }
 }
 
-async fn label_secrets(api: &dyn WriteContext, uses: &Uses) {
+async fn label_secrets(api: &dyn WriteContext, uses: &PendingTokenUses) {
     let secrets = api.kind("", "v1", "secrets");
     let label = |old: &Value| {
         let mut new = old.clone();

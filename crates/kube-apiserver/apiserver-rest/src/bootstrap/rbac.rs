@@ -27,9 +27,9 @@ pub fn bootstrap(api: &dyn WriteContext) -> BoxFuture<'_, Result<(), ApiError>> 
         ensure_cluster_bindings(api, &policy.cluster_role_bindings).await?;
         ensure_all(api, "roles", &policy.roles).await?;
         ensure_all(api, "rolebindings", &policy.role_bindings).await?;
-        api.caches().fresh().await?;
+        api.caches().wait_until_fresh().await?;
         aggregate_all(api).await;
-        api.caches().fresh().await?;
+        api.caches().wait_until_fresh().await?;
         Ok(())
     })
 }

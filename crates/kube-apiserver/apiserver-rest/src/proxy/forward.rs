@@ -16,7 +16,7 @@ use hyper::body::{Frame, Incoming};
 use hyper::upgrade::OnUpgrade;
 use hyper_util::rt::TokioIo;
 
-use super::{Backend, Destination, LinkRewriter, empty};
+use super::{Backend, Destination, LinkRewriter, empty_body};
 
 /// How much of a backend's error response is quoted.
 const MAX_ERROR_BYTES: usize = 50 << 10;
@@ -47,7 +47,7 @@ pub async fn stream(
 ) -> Result<Response<Incoming>, ApiError> {
     let body: Body = match body {
         Some(body) => body.map_err(BoxError::from).boxed_unsync(),
-        None => empty(),
+        None => empty_body(),
     };
     let mut forwarded = build_request(to, method, path_and_query, body)?;
     copy_headers(request, forwarded.headers_mut());
@@ -60,7 +60,7 @@ pub async fn stream(
 
 /// Sends a GET as the server itself, without any of the client's headers.
 pub async fn get(backend: &Backend, to: &Destination, path_and_query: &str) -> Result<Response<Incoming>, ApiError> {
-    backend.send(to, build_request(to, Method::GET, path_and_query, empty())?).await
+    backend.send(to, build_request(to, Method::GET, path_and_query, empty_body())?).await
 }
 
 fn build_request(
@@ -115,7 +115,7 @@ fn join_cookies(headers: &mut HeaderMap) {
     }
 }
 
-pub fn reply(response: Response<Incoming>) -> Reply {
+pub fn to_reply(response: Response<Incoming>) -> Reply {
     let (parts, body) = response.into_parts();
     let content_type = parts.headers.get(header::CONTENT_TYPE).cloned();
     let mut reply = Reply::new(parts.status, "", Payload::Stream(body.map_err(BoxError::from).boxed_unsync()));
@@ -132,9 +132,9 @@ pub fn reply(response: Response<Incoming>) -> Reply {
 }
 
 /// Like [`to_reply`], and rewrites links so that they go through the proxy too.
-pub fn page(response: Response<Incoming>, rewriter: LinkRewriter) -> Reply {
+pub fn reply_with_proxied_links(response: Response<Incoming>, rewriter: LinkRewriter) -> Reply {
     let has_links = LinkRewriter::has_links(response.headers());
-    let mut reply = reply(response);
+    let mut reply = to_reply(response);
     for (name, value) in &mut reply.headers {
         let moved = value.to_str().ok().filter(|_| *name == header::LOCATION).and_then(|url| rewriter.rewrite_url(url));
         if let Some(url) = moved.and_then(|url| url.parse().ok()) {
@@ -145,7 +145,7 @@ pub fn page(response: Response<Incoming>, rewriter: LinkRewriter) -> Reply {
         reply.headers.retain(|(name, _)| name != header::CONTENT_LENGTH);
         reply.payload = match reply.payload {
             Payload::Stream(body) => {
-                let page = rewriter.page(body.into_data_stream()).map(|chunk| chunk.map(Frame::data));
+                let page = rewriter.rewrite_page(body.into_data_stream()).map(|chunk| chunk.map(Frame::data));
                 Payload::Stream(StreamBody::new(page).boxed_unsync())
             }
             other => other,
@@ -182,7 +182,7 @@ pub async fn tunnel(
     path_and_query: &str,
     request: &ClientRequest,
 ) -> Result<Reply, ApiError> {
-    let mut forwarded = build_request(to, request.method.clone(), path_and_query, empty())?;
+    let mut forwarded = build_request(to, request.method.clone(), path_and_query, empty_body())?;
     copy_headers(request, forwarded.headers_mut());
     for name in [header::CONNECTION, header::UPGRADE] {
         if let Some(value) = request.headers.get(&name) {
@@ -202,12 +202,12 @@ pub async fn tunnel(
         ));
     }
     if response.status() != StatusCode::SWITCHING_PROTOCOLS {
-        return Ok(reply(response));
+        return Ok(to_reply(response));
     }
     let server = hyper::upgrade::on(&mut response);
     let protocol = response.headers().get(header::UPGRADE);
     let is_websocket = protocol.is_some_and(|protocol| protocol.as_bytes().eq_ignore_ascii_case(b"websocket"));
-    tokio::spawn(join(client, server, is_websocket, request.long_running.clone()));
+    tokio::spawn(relay_upgraded(client, server, is_websocket, request.long_running.clone()));
     let mut switched = Reply::new(StatusCode::SWITCHING_PROTOCOLS, "", Payload::Bytes(Bytes::new()));
     switched.headers = switching_headers(response.headers());
     Ok(switched)
@@ -223,13 +223,13 @@ fn switching_headers(headers: &HeaderMap) -> Vec<(HeaderName, HeaderValue)> {
     headers.iter().filter(|(name, _)| kept(name)).map(|(n, v)| (n.clone(), v.clone())).collect()
 }
 
-async fn join(client: OnUpgrade, server: OnUpgrade, is_websocket: bool, _counted: Option<Arc<GaugeGuard>>) {
+async fn relay_upgraded(client: OnUpgrade, server: OnUpgrade, is_websocket: bool, _counted: Option<Arc<GaugeGuard>>) {
     let both = async { tokio::try_join!(client, server) };
     match tokio::time::timeout(UPGRADE_TIMEOUT, both).await {
         Ok(Ok((client, server))) if is_websocket => {
-            daemon::join::join(FrameAligned::new(TokioIo::new(client)), TokioIo::new(server)).await;
+            daemon::join::copy_bidirectional(FrameAligned::new(TokioIo::new(client)), TokioIo::new(server)).await;
         }
-        Ok(Ok((client, server))) => daemon::join::join(TokioIo::new(client), TokioIo::new(server)).await,
+        Ok(Ok((client, server))) => daemon::join::copy_bidirectional(TokioIo::new(client), TokioIo::new(server)).await,
         Ok(Err(error)) => tracing::debug!(%error, "protocol upgrade of proxied connection failed"),
         Err(_) => tracing::debug!("protocol upgrade of proxied connection timed out"),
     }

@@ -69,7 +69,7 @@ impl LinkRewriter {
         text(header::CONTENT_TYPE).starts_with("text/html") && text(header::CONTENT_ENCODING).is_empty()
     }
 
-    pub fn page<S, E>(self, body: S) -> impl Stream<Item = Result<Bytes, BoxError>> + Send + 'static
+    pub fn rewrite_page<S, E>(self, body: S) -> impl Stream<Item = Result<Bytes, BoxError>> + Send + 'static
     where
         S: Stream<Item = Result<Bytes, E>> + Send + Unpin + 'static,
         E: Into<BoxError>,
@@ -161,7 +161,7 @@ mod tests {
     async fn a_page_that_comes_in_pieces() {
         let pieces = [r#"<html><a hr"#, r#"ef="/rewriteme">te"#, r#"st</a><img src="x.png"></html>"#];
         let body = stream::iter(pieces.map(|piece| Ok::<_, BoxError>(Bytes::from(piece))));
-        let page: Vec<Bytes> = place().page(body).map(|chunk| chunk.expect("a page")).collect().await;
+        let page: Vec<Bytes> = place().rewrite_page(body).map(|chunk| chunk.expect("a page")).collect().await;
         let expected =
             r#"<html><a href="/api/v1/namespaces/a/pods/b/proxy/rewriteme">test</a><img src="x.png"></html>"#;
         assert_eq!(String::from_utf8(page.concat()).expect("text"), expected);
@@ -171,7 +171,7 @@ mod tests {
     async fn an_endless_tag_is_not_buffered() {
         let pieces =
             std::iter::once(Bytes::from("<a href='")).chain(vec![Bytes::from(vec![b'x'; MAX_BUFFERED_BYTES / 4]); 12]);
-        let page = place().page(stream::iter(pieces.map(Ok::<_, BoxError>)));
+        let page = place().rewrite_page(stream::iter(pieces.map(Ok::<_, BoxError>)));
         let lengths: Vec<usize> = page.map(|chunk| chunk.expect("a page").len()).collect().await;
         assert_eq!(lengths.iter().sum::<usize>(), 9 + 3 * MAX_BUFFERED_BYTES);
         assert!(lengths.iter().all(|length| *length < 2 * MAX_BUFFERED_BYTES), "{lengths:?}");

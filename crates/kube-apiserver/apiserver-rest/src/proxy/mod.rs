@@ -21,7 +21,7 @@ use rustls_pki_types::ServerName;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio_rustls::TlsConnector;
 
-pub use self::forward::{get, kubelet_error, page, reply, stream, tunnel};
+pub use self::forward::{get, kubelet_error, reply_with_proxied_links, stream, to_reply, tunnel};
 pub use self::links::LinkRewriter;
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
@@ -83,7 +83,7 @@ impl Backend {
             .map_err(|e| unreachable(e.to_string()))?;
         let own_name = || ServerName::try_from(to.host.clone()).map_err(|e| unreachable(e.to_string()));
         let (config, name) = match &to.security {
-            Security::Plain => return exchange(stream, request).await,
+            Security::Plain => return send_http1_request(stream, request).await,
             Security::Kubelet => (self.kubelet.clone(), own_name()?),
             Security::Unverified => (self.unverified.clone(), own_name()?),
             Security::Verified(config, name) => (config.clone(), name.clone()),
@@ -92,11 +92,11 @@ impl Backend {
             .connect(name, stream)
             .await
             .map_err(|e| unreachable(format!("remote error: tls: {e}")))?;
-        exchange(stream, request).await
+        send_http1_request(stream, request).await
     }
 }
 
-async fn exchange(
+async fn send_http1_request(
     stream: impl AsyncRead + AsyncWrite + Send + Unpin + 'static,
     request: Request<Body>,
 ) -> Result<Response<Incoming>, ApiError> {
@@ -120,7 +120,7 @@ pub fn to_unavailable(error: ApiError) -> ApiError {
     ApiError::new(503, "ServiceUnavailable", format!("error trying to reach service: {cause}"))
 }
 
-pub fn empty() -> Body {
+pub fn empty_body() -> Body {
     Empty::<Bytes>::new().map_err(|never| -> BoxError { match never {} }).boxed_unsync()
 }
 

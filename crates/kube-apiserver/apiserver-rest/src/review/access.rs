@@ -10,7 +10,7 @@ use apiserver_model::user::{self, User};
 use k8s_openapi::api::rbac::v1::PolicyRule;
 use serde_json::{Value, json};
 
-use super::{created, review};
+use super::{created_reply, decode_and_admit};
 use crate::call::Call;
 
 /// The user whose access is reviewed.
@@ -24,8 +24,8 @@ pub enum ReviewSubject {
     Own,
 }
 
-pub async fn subject(call: &Call<'_>, whose: ReviewSubject) -> Result<Reply, ApiError> {
-    let mut review = review(call).await?;
+pub async fn subject_access_review(call: &Call<'_>, whose: ReviewSubject) -> Result<Reply, ApiError> {
+    let mut review = decode_and_admit(call).await?;
     let mut errors = validate(&review, whose, &call.request.info.namespace);
     registry::validation::review::access_review(&review, &mut errors);
     if !errors.is_empty() {
@@ -49,7 +49,7 @@ pub async fn subject(call: &Call<'_>, whose: ReviewSubject) -> Result<Reply, Api
         status["evaluationError"] = why.into();
     }
     review["status"] = status;
-    created(call, review)
+    created_reply(call, review)
 }
 
 fn validate(review: &Value, whose: ReviewSubject, namespace: &str) -> ErrorList {
@@ -128,8 +128,8 @@ fn equal_fields(selector: &Value) -> Vec<(String, String)> {
 }
 
 /// Handles a SelfSubjectRulesReview.
-pub async fn rules(call: &Call<'_>) -> Result<Reply, ApiError> {
-    let mut review = review(call).await?;
+pub async fn rules_review(call: &Call<'_>) -> Result<Reply, ApiError> {
+    let mut review = decode_and_admit(call).await?;
     let namespace = review["spec"]["namespace"].as_str().unwrap_or_default().to_owned();
     if namespace.is_empty() {
         return Err(ApiError::bad_request("no namespace on request"));
@@ -137,7 +137,7 @@ pub async fn rules(call: &Call<'_>) -> Result<Reply, ApiError> {
     let user = &call.request.user;
     let mut rules = call.api.authorizer().effective_rules(user, &namespace);
     if user.in_group(user::MASTERS) {
-        rules.extend(apiserver_auth::authz::rules::everything());
+        rules.extend(apiserver_auth::authz::rules::allow_all_rules());
     }
     let resource: Vec<Value> = rules.iter().filter(|r| r.resources.is_some()).map(resource_rule).collect();
     let other: Vec<Value> = rules
@@ -155,7 +155,7 @@ pub async fn rules(call: &Call<'_>) -> Result<Reply, ApiError> {
     } else if let Some(missing) = call.api.authorizer().missing_roles(user, &namespace) {
         review["status"]["evaluationError"] = missing.into();
     }
-    created(call, review)
+    created_reply(call, review)
 }
 
 fn resource_rule(rule: &PolicyRule) -> Value {

@@ -18,32 +18,32 @@ use crate::call::Call;
 use crate::write::managed_fields;
 use crate::{decode, response};
 
-pub async fn token(call: &Call<'_>) -> Result<Reply, ApiError> {
-    let mut review = review(call).await?;
+pub async fn token_review(call: &Call<'_>) -> Result<Reply, ApiError> {
+    let mut review = decode_and_admit(call).await?;
     let token = review["spec"]["token"].as_str().unwrap_or_default().to_owned();
     if token.is_empty() {
         return Err(ApiError::bad_request("token is required for TokenReview in authentication"));
     }
     let audiences: Vec<String> = strings(&review["spec"]["audiences"]);
-    review["status"] = match call.api.authenticator().token(&token, &audiences).await {
+    review["status"] = match call.api.authenticator().authenticate_token(&token, &audiences).await {
         Ok(found) => {
             json!({"authenticated": true, "user": user_info(&found.user.authenticated()), "audiences": found.audiences})
         }
         Err(Error::Foreign) => json!({"user": {}, "error": "invalid bearer token"}),
         Err(error) => json!({"user": {}, "error": format!("[invalid bearer token, {error}]")}),
     };
-    created(call, review)
+    created_reply(call, review)
 }
 
 pub(crate) async fn self_subject_review(call: &Call<'_>) -> Result<Reply, ApiError> {
-    let mut review = review(call).await?;
+    let mut review = decode_and_admit(call).await?;
     review["metadata"] = json!({"creationTimestamp": api::meta::format_time(call.request.now)});
     review["status"] = json!({"userInfo": user_info(&call.request.user)});
-    created(call, review)
+    created_reply(call, review)
 }
 
 /// Decodes the review, and returns it after admission webhooks have run.
-pub async fn review(call: &Call<'_>) -> Result<Value, ApiError> {
+pub async fn decode_and_admit(call: &Call<'_>) -> Result<Value, ApiError> {
     let Call { kind, request, .. } = call;
     let options = WriteOptions::parse(&request.query, "CreateOptions")?;
     let mut review = decode::object(request, kind.object_schema(), options.field_validation).await?;
@@ -57,10 +57,10 @@ pub async fn review(call: &Call<'_>) -> Result<Value, ApiError> {
     Ok(review)
 }
 
-pub fn created(call: &Call<'_>, mut review: Value) -> Result<Reply, ApiError> {
+pub fn created_reply(call: &Call<'_>, mut review: Value) -> Result<Reply, ApiError> {
     if review["metadata"].is_null() {
         review["metadata"] = json!({"creationTimestamp": null});
     }
     let bytes = serde_json::to_vec(&review).map_err(ApiError::internal)?;
-    response::object(call, StatusCode::CREATED, bytes.into())
+    response::object_reply(call, StatusCode::CREATED, bytes.into())
 }

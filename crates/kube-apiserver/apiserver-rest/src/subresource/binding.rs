@@ -43,7 +43,7 @@ pub async fn handle(call: &Call<'_>) -> Result<Reply, ApiError> {
     bind(call, call.kind, &request.info.name, &binding, options).await
 }
 
-pub async fn legacy(call: &Call<'_>) -> Result<Reply, ApiError> {
+pub async fn handle_legacy_binding(call: &Call<'_>) -> Result<Reply, ApiError> {
     let Call { api, kind, request } = *call;
     let options = WriteOptions::parse(&request.query, "CreateOptions")?;
     let mut binding = decode::object(request, kind.object_schema(), options.field_validation).await?;
@@ -85,7 +85,7 @@ async fn bind(
 async fn bind_cached(api: &dyn Storage, target: &Target<'_>, change: Mutation<'_>) -> Result<bool, ApiError> {
     let Target { kind, namespace, name, .. } = *target;
     let Some(old) = api.cache(kind).and_then(|cache| cache.get(&kind.key(namespace, name))) else { return Ok(false) };
-    let new = partial_update::changed(&old.body, FIELDS, |pod| change(pod).ok());
+    let new = partial_update::apply_to_fields(&old.body, FIELDS, |pod| change(pod).ok());
     let Some(new) = new.filter(|new| new.len() <= objects::MAX_OBJECT_BYTES) else { return Ok(false) };
     let objects = Objects::of(api, kind);
     Ok(matches!(objects.put(kind, &objects.key(namespace, name), &new, old.revision.into()).await?, Written::At(_)))
@@ -219,7 +219,7 @@ mod tests {
                 "spec": {"containers": [{"name": "c"}], "priority": 0}});
             json_patch::merge(&mut pod, &patch);
             let bind = |pod: &Value| apply_binding(pods, pod, &binding, "now").ok();
-            let written = partial_update::changed(&object::served(&pod), FIELDS, bind);
+            let written = partial_update::apply_to_fields(&object::encode_served(&pod), FIELDS, bind);
             assert_eq!((written.is_some(), written), (binds, bind(&pod).as_ref().map(object::encode)), "{patch}");
         }
     }

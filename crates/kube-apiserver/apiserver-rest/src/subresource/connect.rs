@@ -24,12 +24,12 @@ use crate::websocket;
 const KUBELET_PORT: u16 = 10250;
 /// Query parameters of a log that the kubelet knows under the same name.
 const LOG_OPTIONS: [&str; 4] = ["sinceSeconds", "sinceTime", "tailLines", "limitBytes"];
-const LOG_SWITCHES: [&str; 3] = ["follow", "previous", "timestamps"];
+const BOOLEAN_LOG_OPTIONS: [&str; 3] = ["follow", "previous", "timestamps"];
 
-async fn pod(call: &Call<'_>) -> Result<Value, ApiError> {
+async fn find_pod(call: &Call<'_>) -> Result<Value, ApiError> {
     let Call { api, kind, request } = *call;
     let info = &request.info;
-    api.caches().fresh().await?;
+    api.caches().wait_until_fresh().await?;
     let found = api.cached("pods").find(&kind.key(&info.namespace, &info.name))?;
     found.map(|entry| entry.value()).ok_or_else(|| ApiError::not_found(kind.row.group_resource(), &info.name))
 }
@@ -40,7 +40,7 @@ fn container_names(pod: &Value, list: &str) -> Vec<String> {
 }
 
 /// Returns the requested container, or the pod's only one.
-fn container(pod: &Value, asked: Option<&str>) -> Result<String, ApiError> {
+fn select_container(pod: &Value, asked: Option<&str>) -> Result<String, ApiError> {
     let name = pod["metadata"]["name"].as_str().unwrap_or_default();
     let (own, init, ephemeral) = (
         container_names(pod, "containers"),
@@ -65,7 +65,7 @@ fn container(pod: &Value, asked: Option<&str>) -> Result<String, ApiError> {
     }
 }
 
-fn kubelet(api: &dyn RestContext, node: &str) -> Result<Destination, ApiError> {
+fn kubelet_destination(api: &dyn RestContext, node: &str) -> Result<Destination, ApiError> {
     let gr = api::status::GroupResource { group: "", resource: "nodes" };
     let entry: Arc<Entry> = api.cached("minions").get(node).ok_or_else(|| ApiError::not_found(gr, node))?;
     let node = entry.value();
@@ -100,16 +100,16 @@ pub async fn log(call: &Call<'_>) -> Result<Reply, ApiError> {
     let Call { api, request, .. } = *call;
     let (info, query) = (&request.info, &request.query);
     check_log_options(&info.name, query)?;
-    let pod = pod(call).await?;
-    let container = container(&pod, query.non_empty("container"))?;
+    let pod = find_pod(call).await?;
+    let container = select_container(&pod, query.non_empty("container"))?;
     let Some(node) = node_of(&pod) else {
-        return websocket::log(
+        return websocket::upgrade_log(
             request,
             Reply { code: StatusCode::NO_CONTENT, ..Reply::stream(TEXT, futures::stream::empty()) },
         );
     };
-    let to = kubelet(api, node)?;
-    let switches = LOG_SWITCHES.into_iter().filter(|name| query.boolean(name)).map(|name| (name, "true"));
+    let to = kubelet_destination(api, node)?;
+    let switches = BOOLEAN_LOG_OPTIONS.into_iter().filter(|name| query.boolean(name)).map(|name| (name, "true"));
     let pairs: Vec<_> =
         switches.chain(LOG_OPTIONS.into_iter().filter_map(|name| Some((name, query.non_empty(name)?)))).collect();
     let path = with_query(format!("/containerLogs/{}/{}/{container}", info.namespace, info.name), &pairs);
@@ -117,11 +117,11 @@ pub async fn log(call: &Call<'_>) -> Result<Reply, ApiError> {
     if !response.status().is_success() {
         return Err(proxy::kubelet_error(response).await);
     }
-    let reply = proxy::reply(response);
+    let reply = proxy::to_reply(response);
     let Payload::Stream(body) = reply.payload else {
         return Err(ApiError::internal("the log response is not a stream"));
     };
-    websocket::log(request, Reply::new(StatusCode::OK, TEXT, Payload::Stream(body)))
+    websocket::upgrade_log(request, Reply::new(StatusCode::OK, TEXT, Payload::Stream(body)))
 }
 
 fn check_log_options(pod: &str, query: &Query) -> Result<(), ApiError> {
@@ -157,8 +157,8 @@ pub async fn exec(call: &Call<'_>, sub: Sub) -> Result<Reply, ApiError> {
     asked.extend(query.non_empty("container").map(|name| ("container".to_owned(), name.into())));
     asked.insert("command".to_owned(), query.all("command").collect());
     admit(call, sub, asked).await?;
-    let pod = pod(call).await?;
-    let container = container(&pod, query.non_empty("container"))?;
+    let pod = find_pod(call).await?;
+    let container = select_container(&pod, query.non_empty("container"))?;
     let node = assigned_node(&pod)?;
     // The kubelet uses different names for the streams. Only for attach, `stdout` and `stderr` default to on.
     let mut pairs: Vec<(&str, &str)> = Vec::new();
@@ -176,7 +176,7 @@ pub async fn exec(call: &Call<'_>, sub: Sub) -> Result<Reply, ApiError> {
     }
     let verb = if sub == Sub::Exec { "exec" } else { "attach" };
     let path = with_query(format!("/{verb}/{}/{}/{container}", info.namespace, info.name), &pairs);
-    proxy::tunnel(api.backend(), &kubelet(api, node)?, &path, request).await
+    proxy::tunnel(api.backend(), &kubelet_destination(api, node)?, &path, request).await
 }
 
 pub async fn port_forward(call: &Call<'_>) -> Result<Reply, ApiError> {
@@ -187,11 +187,11 @@ pub async fn port_forward(call: &Call<'_>) -> Result<Reply, ApiError> {
     let ports: Vec<u16> =
         ports.collect::<Result<_, _>>().map_err(|e| ApiError::bad_request(format!("invalid ports: {e}")))?;
     admit(call, Sub::PortForward, Map::from_iter([("ports".to_owned(), ports.into())])).await?;
-    let pod = pod(call).await?;
+    let pod = find_pod(call).await?;
     let node = assigned_node(&pod)?;
     let pairs: Vec<(&str, &str)> = request.query.all("ports").map(|p| ("port", p)).collect();
     let path = with_query(format!("/portForward/{}/{}", info.namespace, info.name), &pairs);
-    proxy::tunnel(api.backend(), &kubelet(api, node)?, &path, request).await
+    proxy::tunnel(api.backend(), &kubelet_destination(api, node)?, &path, request).await
 }
 
 fn assigned_node(pod: &Value) -> Result<&str, ApiError> {
@@ -249,13 +249,13 @@ pub async fn proxy(call: &Call<'_>) -> Result<Reply, ApiError> {
     let asked = parse_proxy_target(&info.name).filter(|asked| !asked.name.is_empty()).ok_or_else(invalid)?;
     let (shown, path) = clean_path(proxied_path(request.uri.path(), info.rest.len()));
     admit(call, Sub::Proxy, Map::from_iter([("path".to_owned(), shown.into())])).await?;
-    api.caches().fresh().await?;
+    api.caches().wait_until_fresh().await?;
     let to = match &*kind.row.plural {
         "nodes" => node_destination(api, &asked)?,
         "services" => service_destination(call, &asked)?,
         _ => pod_destination(call, &asked)?,
     };
-    address::check(&to.host).await?;
+    address::check_proxy_target(&to.host).await?;
     let path = request.uri.query().map_or_else(|| path.clone(), |query| format!("{path}?{query}"));
     if request.headers.contains_key(http::header::UPGRADE) {
         return proxy::tunnel(api.backend(), &to, &path, request).await;
@@ -263,21 +263,21 @@ pub async fn proxy(call: &Call<'_>) -> Result<Reply, ApiError> {
     let own = request.uri.path();
     if info.rest.is_empty() && !own.ends_with('/') && matches!(request.method, Method::GET | Method::HEAD) {
         // Relative links in the page resolve correctly only if its path ends with a slash.
-        return redirected(own, request.uri.query());
+        return redirect_with_slash(own, request.uri.query());
     }
     let body = request.take_body();
     let prefix = own[..own.len() - proxied_path(own, info.rest.len()).len()].trim_end_matches('/').to_owned();
     let place = LinkRewriter { prefix, hosts: [to.authority(), request.host().to_owned()] };
     let response = proxy::stream(api.backend(), &to, request.method.clone(), &path, request, body).await;
-    Ok(proxy::page(response.map_err(proxy::to_unavailable)?, place))
+    Ok(proxy::reply_with_proxied_links(response.map_err(proxy::to_unavailable)?, place))
 }
 
-fn redirected(path: &str, query: Option<&str>) -> Result<Reply, ApiError> {
+fn redirect_with_slash(path: &str, query: Option<&str>) -> Result<Reply, ApiError> {
     let query = query.map(|query| format!("?{query}")).unwrap_or_default();
     let location =
         format!("{path}/{query}").parse().map_err(|_| ApiError::bad_request("the path cannot be redirected"))?;
     let moved = Reply::new(StatusCode::MOVED_PERMANENTLY, "", Payload::Bytes(Bytes::new()));
-    Ok(moved.with(http::header::LOCATION, location))
+    Ok(moved.with_header(http::header::LOCATION, location))
 }
 
 /// Returns the path after `proxy` as the client sent it, with its escapes and slashes. It has `segments` segments,
@@ -310,7 +310,7 @@ fn clean_path(written: &str) -> (String, String) {
 }
 
 fn node_destination(api: &dyn RestContext, asked: &ProxyTarget<'_>) -> Result<Destination, ApiError> {
-    let kubelet = kubelet(api, asked.name)?;
+    let kubelet = kubelet_destination(api, asked.name)?;
     match asked.port.parse::<u16>() {
         Ok(port) if port != kubelet.port => {
             let security = if asked.https { Security::Unverified } else { Security::Plain };
@@ -343,7 +343,7 @@ fn pod_destination(call: &Call<'_>, asked: &ProxyTarget<'_>) -> Result<Destinati
 fn service_destination(call: &Call<'_>, asked: &ProxyTarget<'_>) -> Result<Destination, ApiError> {
     let ready = service_resolver::ready(call.api, &call.request.info.namespace, asked.name, asked.port)?;
     let info = &call.request.info;
-    let is_pod = |host: &str| address::is_of_pod(call.api, &info.namespace, host);
+    let is_pod = |host: &str| address::is_pod_ip(call.api, &info.namespace, host);
     let none =
         || ApiError::new(503, "ServiceUnavailable", format!("no endpoints available for service {:?}", info.name));
     let (host, port) = service_resolver::random_endpoint(ready, is_pod).ok_or_else(none)?;
@@ -394,7 +394,7 @@ mod tests {
         let pod = json!({"metadata": {"name": "p"}, "spec": {"containers": [{"name": "a"}, {"name": "b"}],
             "initContainers": [{"name": "i"}]}});
         let check = |pod: &Value, asked: Option<&str>, expected: Result<&str, &str>| {
-            let got = container(pod, asked).map_err(|e| e.to_string());
+            let got = select_container(pod, asked).map_err(|e| e.to_string());
             assert_eq!(got, expected.map(str::to_owned).map_err(str::to_owned));
         };
         check(&pod, Some("i"), Ok("i"));

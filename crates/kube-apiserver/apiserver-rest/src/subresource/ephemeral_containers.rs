@@ -17,12 +17,12 @@ pub async fn handle(call: &Call<'_>) -> Result<Reply, ApiError> {
     if call.request.info.verb == "get" {
         return read::get(call).await;
     }
-    status::change(call, Subresource { fold: with_ephemeral_containers, check: &check }).await
+    status::update_or_patch(call, Subresource { fold: with_ephemeral_containers, check: &check }).await
 }
 
 fn with_ephemeral_containers(old: &Value, new: &Value) -> Value {
     let mut out = old.clone();
-    meta::copy(&mut out["spec"], &new["spec"], FIELD);
+    meta::copy_field(&mut out["spec"], &new["spec"], FIELD);
     out["metadata"]["resourceVersion"] = new["metadata"]["resourceVersion"].clone();
     out
 }

@@ -54,20 +54,20 @@ pub async fn handle(call: &Call<'_>) -> Result<Reply, ApiError> {
     let mut deletion = Deletion::parse(given.to_string().as_bytes(), &Query::parse(""))?;
     deletion.dry_run |= options.dry_run;
     let writer = Writer::of(request, deletion.dry_run);
-    while !attempt(call, &writer, deletion.clone()).await? {}
+    while !try_evict(call, &writer, deletion.clone()).await? {}
     let status = json!({"kind": "Status", "apiVersion": "v1", "metadata": {}, "status": "Success", "code": 201});
     Ok(Reply::json(StatusCode::CREATED, &status))
 }
 
 /// Tries to evict the pod. Returns false if it has become ready since the budget was checked.
-async fn attempt(call: &Call<'_>, writer: &Writer<'_>, mut deletion: Deletion) -> Result<bool, ApiError> {
+async fn try_evict(call: &Call<'_>, writer: &Writer<'_>, mut deletion: Deletion) -> Result<bool, ApiError> {
     let Call { api, kind, request } = *call;
     let (namespace, name) = (&request.info.namespace, &request.info.name);
     let pod = objects::live(api, kind, namespace, name).await?;
     let pod = pod.ok_or_else(|| ApiError::not_found(kind.row.group_resource(), name))?;
     // Check the preconditions first, so that an eviction that will be rejected uses no budget.
     delete::check_preconditions(kind, &pod.value, &deletion)?;
-    admission::delete(api, kind, writer, &pod.value, &deletion).await?;
+    admission::admit_delete(api, kind, writer, &pod.value, &deletion).await?;
     deletion.uid = Some(meta::uid(&pod.value).to_owned());
     if !needs_no_budget(&pod.value) {
         consume_budget(call, writer, &pod.value, is_ready(&pod.value)).await?;
@@ -170,7 +170,7 @@ fn with_backlog_cause(version: Version, error: ApiError, budget: &Value) -> ApiE
         return error;
     }
     let why = "does not allow evicting pods currently: too many pending evictions not confirmed by PDB controller";
-    error.with_causes(vec![cause(budget, why)])
+    error.with_causes(vec![budget_cause(budget, why)])
 }
 
 fn with_disruption(budget: &Value, pod: &str, now: &str) -> Result<Value, ApiError> {
@@ -216,7 +216,7 @@ fn denial_reason(status: &Value) -> String {
     }
 }
 
-fn cause(budget: &Value, why: &str) -> StatusCause {
+fn budget_cause(budget: &Value, why: &str) -> StatusCause {
     StatusCause {
         reason: Some("DisruptionBudget".to_owned()),
         message: Some(format!("The disruption budget {} {why}", meta::name(budget))),
@@ -226,7 +226,7 @@ fn cause(budget: &Value, why: &str) -> StatusCause {
 
 fn too_many(budget: &Value, why: &str) -> ApiError {
     let message = "Cannot evict pod as it would violate the pod's disruption budget.";
-    ApiError::new(429, "TooManyRequests", message).with_causes(vec![cause(budget, why)])
+    ApiError::new(429, "TooManyRequests", message).with_causes(vec![budget_cause(budget, why)])
 }
 
 #[cfg(test)]

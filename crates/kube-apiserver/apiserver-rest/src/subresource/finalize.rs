@@ -15,23 +15,23 @@ pub async fn handle(call: &Call<'_>) -> Result<Reply, ApiError> {
     let check = |old: &Value, new: &Value| {
         let kind = call.kind;
         // Reuse the create validation of a Namespace, which checks only `spec.finalizers`.
-        let ctx = write::context(old, &Writer::of(call.request, false), Rules::Main, "");
+        let ctx = write::strategy_context(old, &Writer::of(call.request, false), Rules::Main, "");
         let checked = kind.strategy.check(new, None, &ctx, &mut registry::Decoded::default());
         let (errors, _) = checked.map_err(|e| validation::decode_error(&kind.row, &e))?;
         validation::require_valid(kind, new, &errors)?;
         write::validate(kind, new, Some(old), &ctx).map(drop)
     };
-    status::change(call, Subresource { fold: finalized, check: &check }).await
+    status::update_or_patch(call, Subresource { fold: with_new_finalizers, check: &check }).await
 }
 
-fn finalized(old: &Value, new: &Value) -> Value {
+fn with_new_finalizers(old: &Value, new: &Value) -> Value {
     let mut out = old.clone();
-    meta::copy(&mut out["spec"], &new["spec"], "finalizers");
+    meta::copy_field(&mut out["spec"], &new["spec"], "finalizers");
     for field in ["annotations", "finalizers", "labels", "ownerReferences"] {
-        meta::copy(&mut out["metadata"], &new["metadata"], field);
+        meta::copy_field(&mut out["metadata"], &new["metadata"], field);
     }
     if object::has_version(new) {
-        meta::copy(&mut out["metadata"], &new["metadata"], "resourceVersion");
+        meta::copy_field(&mut out["metadata"], &new["metadata"], "resourceVersion");
     }
     out
 }

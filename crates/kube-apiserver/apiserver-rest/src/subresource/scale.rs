@@ -5,7 +5,7 @@ use api::{ApiError, meta};
 use apiserver_model::http::reply::Reply;
 use apiserver_model::object_schema::ObjectSchema;
 use apiserver_model::options::WriteOptions;
-use apiserver_model::scale::{apply, read, set_replicas, to_scale};
+use apiserver_model::scale::{apply, replicas_and_selector, set_replicas, to_scale};
 use apiserver_model::{object, validation};
 use apiserver_request::request::Writer;
 use apiserver_storage::{conversion, objects};
@@ -25,7 +25,7 @@ pub async fn handle(call: &Call<'_>) -> Result<Reply, ApiError> {
     let Call { api, kind, request } = *call;
     let info = &request.info;
     if info.verb == "get" {
-        api.caches().fresh().await?;
+        api.caches().wait_until_fresh().await?;
         let found = objects::current(api, kind, &info.namespace, &info.name).await?;
         let found = found.ok_or_else(|| ApiError::not_found(kind.row.group_resource(), &info.name))?;
         let object = conversion::served(api, kind, found.value).await?;
@@ -46,20 +46,20 @@ pub async fn handle(call: &Call<'_>) -> Result<Reply, ApiError> {
         update::check_name(&scale, &info.name)?;
         let target = target(object::has_version(&scale), Ownership::Changes);
         let writer = Writer::of(request, options.dry_run);
-        update::update_drafted(deps, &writer, &target, None, &|old| apply(&kind.row, old, &scale).map(Draft::from))
+        update::update_with_draft(deps, &writer, &target, None, &|old| apply(&kind.row, old, &scale).map(Draft::from))
             .await?
     } else {
         let patch = patch::read(call).await?;
         let options = patch.options(&request.query)?;
         let target = target(patch.has_version(), patch.ownership());
         let writer = Writer::of(request, options.dry_run);
-        update::update_drafted(deps, &writer, &target, None, &|old| {
-            if let Some(config) = patch.config() {
+        update::update_with_draft(deps, &writer, &target, None, &|old| {
+            if let Some(config) = patch.apply_configuration() {
                 let configuration = parent_configuration(call, &row, config)?;
                 // The apply is made to the parent, so, unlike upstream, a conflict names the parent's field.
                 let new = managed_fields::applied(kind, &writer, "scale", Some(old), &configuration, options.force)?;
                 // If the last manager has given up the field, it becomes zero rather than absent.
-                let scale = json!({"metadata": config["metadata"], "spec": {"replicas": read(&kind.row, &new).0}});
+                let scale = json!({"metadata": config["metadata"], "spec": {"replicas": replicas_and_selector(&kind.row, &new).0}});
                 return apply(&kind.row, &new, &scale).map(Draft::from);
             }
             let mut scale = patch.apply_and_validate(

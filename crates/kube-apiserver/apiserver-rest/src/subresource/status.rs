@@ -30,7 +30,7 @@ pub async fn resize(call: &Call<'_>) -> Result<Reply, ApiError> {
         return read::get(call).await;
     }
     let has_late_defaults = call.kind.features.is_on(Gate::PodLevelResourcesFixDefaulting);
-    change(
+    update_or_patch(
         call,
         Subresource { fold: if has_late_defaults { resized_with_defaults } else { resized }, check: &check_resize },
     )
@@ -67,11 +67,11 @@ fn resized(old: &Value, new: &Value) -> Value {
             if let Some(resources) = wanted.get("resources") {
                 container["resources"] = resources.clone();
             }
-            meta::copy(container, wanted, "resizePolicy");
+            meta::copy_field(container, wanted, "resizePolicy");
         }
     }
     if new["spec"]["resources"] != old["spec"]["resources"] {
-        meta::copy(&mut out["spec"], &new["spec"], "resources");
+        meta::copy_field(&mut out["spec"], &new["spec"], "resources");
     }
     out["metadata"]["resourceVersion"] = new["metadata"]["resourceVersion"].clone();
     out
@@ -85,7 +85,7 @@ fn check_resize(old: &Value, new: &Value) -> Result<(), ApiError> {
 }
 
 /// Handles a PUT or PATCH. `part` selects the fields that it may change, and validates them.
-pub async fn change(call: &Call<'_>, part: Subresource<'_>) -> Result<Reply, ApiError> {
+pub async fn update_or_patch(call: &Call<'_>, part: Subresource<'_>) -> Result<Reply, ApiError> {
     let Call { api, kind, request } = *call;
     let info = &request.info;
     let target = |conditional, ownership| Target { conditional, ownership, ..Target::of(kind, info, Rules::Trusted) };
@@ -109,7 +109,7 @@ pub async fn change(call: &Call<'_>, part: Subresource<'_>) -> Result<Reply, Api
         let options = patch.options(&request.query)?;
         let writer = Writer::of(request, options.dry_run);
         update::update_subresource(api, &writer, &target(patch.has_version(), patch.ownership()), part, &|old| {
-            let new = defaulted(patch::patched(kind, request, &patch, old, &options)?)?;
+            let new = defaulted(patch::patched_object(kind, request, &patch, old, &options)?)?;
             let mut folded = (part.fold)(old, &new);
             if patch.ownership() == Ownership::Tracked {
                 folded["metadata"]["managedFields"] = new["metadata"]["managedFields"].clone();
@@ -118,7 +118,7 @@ pub async fn change(call: &Call<'_>, part: Subresource<'_>) -> Result<Reply, Api
         })
         .await?
     };
-    response::object(call, StatusCode::OK, updated)
+    response::object_reply(call, StatusCode::OK, updated)
 }
 
 #[cfg(test)]

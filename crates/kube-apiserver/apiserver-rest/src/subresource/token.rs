@@ -4,7 +4,7 @@ use api::field::{Error, Path};
 use api::{ApiError, ErrorList, meta};
 use apiserver_admission::operation::Operation;
 use apiserver_admission::{chain as admission, dynamic};
-use apiserver_auth::authn::service_account::{Private, Ref};
+use apiserver_auth::authn::service_account::{BoundObjectRef, Private};
 use apiserver_model::http::reply::Reply;
 use apiserver_model::object::strings;
 use apiserver_model::object_schema::ObjectSchema;
@@ -39,7 +39,7 @@ pub async fn handle(call: &Call<'_>) -> Result<Reply, ApiError> {
     }
     if token["spec"]["expirationSeconds"].is_null() {
         token["spec"]["expirationSeconds"] = DEFAULT_SECONDS.into();
-        request.audit(|audit_context| audit_context.decoded(&token));
+        request.audit(|audit_context| audit_context.record_decoded_object(&token));
     }
     managed_fields::track_transient(&call.transient(), ObjectSchema::builtin(&row), &mut token).await?;
     meta::set_text(&mut token, "name", &info.name);
@@ -48,12 +48,12 @@ pub async fn handle(call: &Call<'_>) -> Result<Reply, ApiError> {
     let mut token = dynamic::mutate_transient(&call.transient(), Operation::Create, token, options.dry_run).await?;
     match request.latest {
         // Authorization has already read the store's revision for this request.
-        Some(revision) => api.caches().reach(revision).await?,
-        None => _ = api.caches().fresh().await?,
+        Some(revision) => api.caches().wait_for_committed(revision).await?,
+        None => _ = api.caches().wait_until_fresh().await?,
     }
     admission::admit_token(api, kind, &writer, info, &token)?;
     let seconds = token["spec"]["expirationSeconds"].as_i64().unwrap_or(DEFAULT_SECONDS);
-    validate(seconds)?;
+    validate_expiration(seconds)?;
     let account = api
         .cached("serviceaccounts")
         .find(&kind.key(&info.namespace, &info.name))?
@@ -82,7 +82,7 @@ pub async fn handle(call: &Call<'_>) -> Result<Reply, ApiError> {
 fn set_response_metadata(token: &mut Value, namespace: &str, name: &str, uid: &str) {
     let mut metadata = json!({"name": name, "namespace": namespace, "uid": uid});
     for field in ["annotations", "labels"] {
-        meta::copy(&mut metadata, &token["metadata"], field);
+        meta::copy_field(&mut metadata, &token["metadata"], field);
     }
     token["metadata"] = metadata;
 }
@@ -126,7 +126,7 @@ fn check_uid(token: &Value, uid: &str) -> Result<(), ApiError> {
     ))
 }
 
-fn validate(seconds: i64) -> Result<(), ApiError> {
+fn validate_expiration(seconds: i64) -> Result<(), ApiError> {
     let path = Path::new("spec").child("expirationSeconds");
     let why = match seconds {
         s if s < MIN_SECONDS => "may not specify a duration less than 10 minutes",
@@ -141,7 +141,7 @@ fn validate(seconds: i64) -> Result<(), ApiError> {
 fn bound_claims(call: &Call<'_>, account: &Entry, reference: &Value) -> Result<Private, ApiError> {
     let Call { api, request, .. } = *call;
     let namespace = &request.info.namespace;
-    let by_entry = |e: &Entry| Ref { name: e.name().to_owned(), uid: e.uid.to_string() };
+    let by_entry = |e: &Entry| BoundObjectRef { name: e.name().to_owned(), uid: e.uid.to_string() };
     let mut private = Private { namespace: namespace.clone(), serviceaccount: by_entry(account), ..Private::default() };
     if reference.is_null() {
         return Ok(private);
@@ -196,7 +196,7 @@ fn check_pod(call: &Call<'_>, account: &Entry, pod: &Entry, private: &mut Privat
     }
     if !node.is_empty() {
         let uid = call.api.cached("minions").get(node).map(|n| n.uid.to_string()).unwrap_or_default();
-        private.node = Some(Ref { name: node.to_owned(), uid });
+        private.node = Some(BoundObjectRef { name: node.to_owned(), uid });
     }
     Ok(())
 }

@@ -18,28 +18,28 @@ const LEADER_LEASES: [(&str, &str); 2] =
     [("controller-manager", "kube-controller-manager"), ("scheduler", "kube-scheduler")];
 
 pub async fn handle(call: &Call<'_>) -> Result<Reply, ApiError> {
-    let all = all(call).await;
+    let all = all_statuses(call).await;
     let info = &call.request.info;
     if info.name.is_empty() || info.verb == "list" {
         return read::reply_with_computed(call, &all);
     }
     let found = all.iter().find(|component| meta::name(component) == info.name);
     let found = found.ok_or_else(|| ApiError::not_found(call.kind.row.group_resource(), &info.name))?;
-    response::object(call, StatusCode::OK, Bytes::from(object::encode(found)))
+    response::object_reply(call, StatusCode::OK, Bytes::from(object::encode(found)))
 }
 
-async fn all(call: &Call<'_>) -> Vec<Value> {
-    let store = call.api.caches().fresh().await.map(drop).map_err(|error| error.to_string());
+async fn all_statuses(call: &Call<'_>) -> Vec<Value> {
+    let store = call.api.caches().wait_until_fresh().await.map(drop).map_err(|error| error.to_string());
     let leases = call.api.caches().resource(&call.api.cached("leases").kind);
     if !leases.is_in_main_store() {
         // If the Lease store is down, the cached Leases expire.
-        drop(leases.feed().fresh().await);
+        drop(leases.feed().wait_until_fresh().await);
     }
     let led = LEADER_LEASES.iter().map(|(name, lease)| {
         let lease = leases.cached("kube-system", lease).map(|entry| entry.value());
-        component(name, check_leader(lease.as_ref(), call.request.now))
+        status_object(name, check_leader(lease.as_ref(), call.request.now))
     });
-    led.chain([component("etcd-0", store)]).collect()
+    led.chain([status_object("etcd-0", store)]).collect()
 }
 
 fn check_leader(lease: Option<&Value>, now: Timestamp) -> Result<(), String> {
@@ -53,7 +53,7 @@ fn check_leader(lease: Option<&Value>, now: Timestamp) -> Result<(), String> {
     }
 }
 
-fn component(name: &str, health: Result<(), String>) -> Value {
+fn status_object(name: &str, health: Result<(), String>) -> Value {
     let condition = match health {
         Ok(()) => json!({"type": "Healthy", "status": "True", "message": "ok"}),
         Err(why) => json!({"type": "Healthy", "status": "False", "error": why}),

@@ -63,7 +63,7 @@ fn check_options(options: &Deletion) -> Result<(), ApiError> {
     if reasons.is_empty() { Ok(()) } else { Err(invalid_option(&reasons)) }
 }
 
-pub(super) fn not_for_collections() -> ApiError {
+pub(super) fn collection_delete_error() -> ApiError {
     invalid_option(&["is not allowed with DELETECOLLECTION, try again after removing the option".to_owned()])
 }
 
@@ -114,7 +114,7 @@ mod tests {
 
     #[test]
     fn a_list_error_says_when_it_is_truncated() {
-        let catalog = Catalog::of(Features::of(Version::V1_37));
+        let catalog = Catalog::for_features(Features::of(Version::V1_37));
         let kind = catalog.find("apps", "v1", "deployments").expect("built in");
         let keys = Vec::from_iter((0..MAX_CAUSES).map(|nth| format!("a/{nth}")));
         let error = list_error(catalog.features, kind, "/registry/deployments/", &keys).expect("the gate is on");

@@ -16,8 +16,8 @@ use jiff::Timestamp;
 use schema::Node;
 use serde_json::{Value, json};
 
-use super::list_encoding::partial_head;
-use crate::response::{self, Include, Table};
+use super::list_encoding::partial_metadata_prefix;
+use crate::response::{self, IncludeObject, Table};
 
 const CONTENT_TYPE_PROTOBUF: &str = "application/vnd.kubernetes.protobuf;stream=watch";
 const INITIAL_EVENTS_END: &str = "k8s.io/initial-events-end";
@@ -41,7 +41,7 @@ pub struct Encoder {
     pub kind: Arc<Kind>,
     shape: Shape,
     protobuf: bool,
-    include: Include,
+    include: IncludeObject,
     first: bool,
 }
 
@@ -49,7 +49,7 @@ impl Encoder {
     pub fn new(kind: &Arc<Kind>, request: &Request) -> Result<Self, ApiError> {
         let shape = request.accept.shape;
         let protobuf = request.accept.encoding == Encoding::Protobuf;
-        Ok(Self { kind: kind.clone(), shape, protobuf, include: Include::parse(request)?, first: true })
+        Ok(Self { kind: kind.clone(), shape, protobuf, include: IncludeObject::parse(request)?, first: true })
     }
 
     pub fn content_type(&self) -> &'static str {
@@ -57,13 +57,13 @@ impl Encoder {
     }
 
     /// Returns the protobuf schema, if whole objects are sent as protobuf.
-    fn node(&self) -> Option<&Node> {
+    fn protobuf_schema(&self) -> Option<&Node> {
         let whole = self.protobuf && self.shape == Shape::Object;
         self.kind.message.as_ref().filter(|_| whole)
     }
 
     /// Returns the frame of an event, or `None` if the selector matches the object neither before nor after it.
-    pub fn event(&mut self, event: &Event, selection: &Selection) -> Option<Bytes> {
+    pub fn event_frame(&mut self, event: &Event, selection: &Selection) -> Option<Bytes> {
         let now = selection.matches(&event.entry);
         let before = event.previous.as_ref().is_some_and(|p| selection.matches(p));
         let kind = match (event.event_type, before, now) {
@@ -74,25 +74,25 @@ impl Encoder {
             (_, true, false) => {
                 let previous = event.previous.as_ref()?;
                 let body = object::at_revision(&previous.body, event.revision);
-                return Some(self.entry(EventType::Deleted, &Arc::new(previous.with_body(body))));
+                return Some(self.entry_frame(EventType::Deleted, &Arc::new(previous.with_body(body))));
             }
         };
         if kind != event.event_type || self.kind.converts_locally() {
-            return Some(self.entry(kind, &event.entry));
+            return Some(self.entry_frame(kind, &event.entry));
         }
-        match self.node() {
+        match self.protobuf_schema() {
             Some(node) => Some(event.message_frame(&self.kind, node).clone()),
-            None if self.is_plain() => Some(event.frame.clone()),
-            None => Some(self.entry(kind, &event.entry)),
+            None if self.sends_cached_bytes() => Some(event.frame.clone()),
+            None => Some(self.entry_frame(kind, &event.entry)),
         }
     }
 
-    pub fn entry(&mut self, kind: EventType, entry: &Arc<Entry>) -> Bytes {
+    pub fn entry_frame(&mut self, kind: EventType, entry: &Arc<Entry>) -> Bytes {
         let entry = entry.served_as(&self.kind);
-        match (self.shape, self.node()) {
+        match (self.shape, self.protobuf_schema()) {
             (Shape::Object, Some(node)) => message_frame(kind, &entry, &self.kind, node),
-            (Shape::Object, None) => object::reframe(kind, &entry.body),
-            (Shape::Metadata(version) | Shape::MetadataList(version), _) => self.metadata(kind, &entry, version),
+            (Shape::Object, None) => object::frame_from_served(kind, &entry.body),
+            (Shape::Metadata(version) | Shape::MetadataList(version), _) => self.metadata_frame(kind, &entry, version),
             (Shape::Table(version), _) => {
                 let table = self.table(&entry.value(), version);
                 self.frame(kind.name(), &table)
@@ -101,22 +101,22 @@ impl Encoder {
     }
 
     /// Encodes a metadata-only frame without decoding the object. The garbage collector watches all resources this way.
-    fn metadata(&self, kind: EventType, entry: &Entry, api_version: &'static str) -> Bytes {
+    fn metadata_frame(&self, kind: EventType, entry: &Entry, api_version: &'static str) -> Bytes {
         if self.protobuf {
-            let object = protobuf::wrap(api_version, "PartialObjectMetadata", &entry.partial_message());
+            let object = protobuf::wrap_in_envelope(api_version, "PartialObjectMetadata", &entry.metadata_message());
             return protobuf::watch_frame(kind.name(), &object).into();
         }
-        let head = partial_head(api_version).concat();
-        [kind.head(), head.as_bytes(), &entry.metadata(), b"}", object::FRAME_TAIL].concat().into()
+        let head = partial_metadata_prefix(api_version).concat();
+        [kind.frame_prefix(), head.as_bytes(), &entry.metadata(), b"}", object::FRAME_TAIL].concat().into()
     }
 
     /// Returns whether objects are sent exactly as they are cached.
-    fn is_plain(&self) -> bool {
+    fn sends_cached_bytes(&self) -> bool {
         self.shape == Shape::Object && !self.protobuf
     }
 
     fn frame(&self, event_type: &str, object: &Value) -> Bytes {
-        match self.protobuf.then(|| wire::object(object)).flatten() {
+        match self.protobuf.then(|| wire::encode_object(object)).flatten() {
             Some(object) => protobuf::watch_frame(event_type, &object).into(),
             None => Bytes::from(format!("{}\n", json!({"type": event_type, "object": object}))),
         }
@@ -125,7 +125,7 @@ impl Encoder {
     /// Encodes an object as a Table. Only the first one has column definitions.
     fn table(&mut self, value: &Value, api_version: &'static str) -> Value {
         let version = value["metadata"]["resourceVersion"].clone();
-        let rows = vec![response::row(&self.kind.row, value, Timestamp::now(), self.include, api_version)];
+        let rows = vec![response::table_row(&self.kind.row, value, Timestamp::now(), self.include, api_version)];
         let mut table = json!(Table::new(&self.kind.row, api_version, json!({"resourceVersion": version}), rows));
         if !std::mem::take(&mut self.first) {
             table["columnDefinitions"] = Value::Null;
@@ -133,7 +133,7 @@ impl Encoder {
         table
     }
 
-    pub fn lost(&self, lost: &WatchLost) -> Bytes {
+    pub fn expired_frame(&self, lost: &WatchLost) -> Bytes {
         self.error(&ApiError::expired(lost.to_string()))
     }
 
@@ -172,7 +172,7 @@ impl Encoder {
             Shape::Table(version) => {
                 let mut table = self.table(&object, version);
                 // The annotation that ends the initial events is sent even with `includeObject=None`.
-                if initial_end && self.include == Include::None {
+                if initial_end && self.include == IncludeObject::None {
                     table["rows"][0]["object"] = response::partial(&object, version);
                 }
                 table

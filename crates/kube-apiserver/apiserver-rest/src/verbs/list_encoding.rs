@@ -2,7 +2,7 @@
 //! demand, so a list of any length needs no memory of its own.
 
 use apiserver_model::catalog::Kind;
-use apiserver_model::http::parts::Parts;
+use apiserver_model::http::parts::ChunkedBody;
 use apiserver_model::http::reply::Payload;
 use apiserver_model::http::yaml;
 use apiserver_model::object;
@@ -13,18 +13,18 @@ use jiff::Timestamp;
 use serde::Serialize;
 use serde_json::{Value, json};
 
-use crate::response::{Include, Table};
+use crate::response::{IncludeObject, Table};
 
-const ALWAYS_ENCODES: &str = "API types have string keys and encode into memory";
+const ENCODE_EXPECTATION: &str = "API types have string keys and encode into memory";
 
 /// Encodes a JSON list from the cached bytes. As in upstream, items omit `kind` and `apiVersion`, except for custom
 /// resources.
-pub fn objects(kind: &Kind, metadata: &Value, items: Items) -> Payload {
+pub fn objects_as_json(kind: &Kind, metadata: &Value, items: Items) -> Payload {
     let row = &kind.row;
     let (head, tail) = head_and_tail(&List::new(&row.list_kind(), &row.api_version(), metadata));
     let type_meta = kind.custom.is_none().then(|| object::type_meta(row));
     let length = (!items.is_packed()).then(|| {
-        let objects = items.total(|item| 1 + without_type_meta(&item.body, &type_meta).len());
+        let objects = items.sum_by(|item| 1 + without_type_meta(&item.body, &type_meta).len());
         head.len() + tail.len() + items.len().saturating_sub(1) + objects
     });
     let braces = std::iter::once(&b"{"[..]).chain(std::iter::repeat(&b",{"[..]));
@@ -32,8 +32,8 @@ pub fn objects(kind: &Kind, metadata: &Value, items: Items) -> Payload {
         [Bytes::from_static(brace), item.body.slice_ref(without_type_meta(&item.body, &type_meta))]
     });
     match length {
-        Some(length) => Payload::Parts(Parts::sized(length, wrap_items(head, pieces, tail))),
-        None => Parts::unsized_payload(wrap_items(head, pieces, tail)),
+        Some(length) => Payload::Parts(ChunkedBody::sized(length, wrap_items(head, pieces, tail))),
+        None => ChunkedBody::unsized_payload(wrap_items(head, pieces, tail)),
     }
 }
 
@@ -49,7 +49,7 @@ pub fn objects_as_yaml(kind: &Kind, metadata: &Value, items: Items) -> Payload {
             yaml::write(&Value::Array(vec![object]))
         })
     });
-    Parts::unsized_payload([head.into(), Bytes::from_static(b"items:\n")].into_iter().chain(pieces))
+    ChunkedBody::unsized_payload([head.into(), Bytes::from_static(b"items:\n")].into_iter().chain(pieces))
 }
 
 /// Returns an object after its opening brace, without `kind` and `apiVersion` if `type_meta` is given.
@@ -75,7 +75,7 @@ impl<'a> List<'a> {
 
 /// Returns the bytes before and after the items, taken from an encoding of the empty list.
 fn head_and_tail(empty: &impl Serialize) -> (Bytes, Bytes) {
-    let mut written = serde_json::to_vec(empty).expect(ALWAYS_ENCODES);
+    let mut written = serde_json::to_vec(empty).expect(ENCODE_EXPECTATION);
     written.push(b'\n');
     let head = Bytes::from(written);
     let items = head.len() - b"]}\n".len();
@@ -87,7 +87,7 @@ fn wrap_items(head: Bytes, pieces: impl Iterator<Item = Bytes>, tail: Bytes) -> 
 }
 
 /// Streams items that are assembled on demand from a prefix, a part of the cached object, and closing braces.
-fn written(
+fn stream_assembled_items(
     empty: &impl Serialize,
     items: Items,
     write: impl Fn(&Entry, &mut String) -> (Bytes, &'static str) + Send + 'static,
@@ -99,17 +99,17 @@ fn written(
         let (shared, end) = write(&item, &mut text);
         [text.into(), shared, end.into()]
     });
-    Parts::unsized_payload(wrap_items(head, pieces, tail))
+    ChunkedBody::unsized_payload(wrap_items(head, pieces, tail))
 }
 
 /// Returns the JSON that precedes the metadata in a `PartialObjectMetadata`.
-pub fn partial_head(api_version: &str) -> [&str; 3] {
+pub fn partial_metadata_prefix(api_version: &str) -> [&str; 3] {
     [r#"{"kind":"PartialObjectMetadata","apiVersion":""#, api_version, r#"","metadata":"#]
 }
 
-pub fn metadata(api_version: &'static str, list: &Value, items: Items) -> Payload {
-    written(&List::new("PartialObjectMetadataList", api_version, list), items, move |entry, text| {
-        text.extend(partial_head(api_version));
+pub fn partial_metadata_list(api_version: &'static str, list: &Value, items: Items) -> Payload {
+    stream_assembled_items(&List::new("PartialObjectMetadataList", api_version, list), items, move |entry, text| {
+        text.extend(partial_metadata_prefix(api_version));
         (entry.metadata(), "}")
     })
 }
@@ -128,25 +128,25 @@ pub fn table(
     list: Value,
     items: Items,
     now: Timestamp,
-    include: Include,
+    include: IncludeObject,
 ) -> Payload {
     let (row, default_class) = (kind.row.clone(), effective_default_class(kind, &items));
-    written(&Table::new(&row, api_version, list, [(); 0]), items, move |entry, text| {
+    stream_assembled_items(&Table::new(&row, api_version, list, [(); 0]), items, move |entry, text| {
         text.push_str(r#"{"cells":"#);
         if default_class.as_ref().is_some_and(|name| name != entry.name()) {
             // The printer finds the default class by its annotations.
             let mut class = entry.value();
             api::meta::metadata_mut(&mut class).remove("annotations");
-            row.line(&class).write(now, text);
+            row.table_line(&class).write(now, text);
         } else {
-            entry.line(&row).write(now, text);
+            entry.table_row(&row).write(now, text);
         }
         text.push_str(r#","object":"#);
         match include {
-            Include::None => (Bytes::new(), "null}"),
-            Include::Object => (entry.body.clone(), "}"),
-            Include::Metadata => {
-                text.extend(partial_head(api_version));
+            IncludeObject::None => (Bytes::new(), "null}"),
+            IncludeObject::Object => (entry.body.clone(), "}"),
+            IncludeObject::Metadata => {
+                text.extend(partial_metadata_prefix(api_version));
                 (entry.metadata(), "}}")
             }
         }
@@ -174,8 +174,8 @@ mod tests {
         let entry = Arc::new(Entry::decode(kind, EventType::Added, "n/a", &stored, 1).expect("an event").0);
         let items = || Items::from(vec![entry.clone(); ITEMS]);
         let table = |include| table(kind, META_V1, json!({}), items(), Timestamp::UNIX_EPOCH, include);
-        let plain = [objects(kind, &json!({}), items()), metadata(META_V1, &json!({}), items())];
-        for list in plain.into_iter().chain([Include::Metadata, Include::Object].map(table)) {
+        let plain = [objects_as_json(kind, &json!({}), items()), partial_metadata_list(META_V1, &json!({}), items())];
+        for list in plain.into_iter().chain([IncludeObject::Metadata, IncludeObject::Object].map(table)) {
             let Payload::Parts(parts) = list else { panic!("it was written whole") };
             let pieces: Vec<Bytes> = parts.collect();
             serde_json::from_slice::<Value>(&pieces.concat()).expect("JSON");
@@ -184,6 +184,6 @@ mod tests {
                 ITEMS
             );
         }
-        assert!(matches!(entry.line(&kind.row), Cow::Borrowed(_)), "the cells were made once");
+        assert!(matches!(entry.table_row(&kind.row), Cow::Borrowed(_)), "the cells were made once");
     }
 }

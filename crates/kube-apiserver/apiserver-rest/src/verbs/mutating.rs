@@ -21,18 +21,18 @@ use serde_json::{Value, json};
 
 use super::{corrupt_objects, read};
 use crate::call::Call;
-use crate::write::abridged::Abridged;
+use crate::write::abridged::AbridgedObject;
 use crate::write::deps::WriteDeps;
-use crate::write::update::{Rules, Target, check_name, check_uid, update_drafted};
+use crate::write::update::{Rules, Target, check_name, check_uid, update_with_draft};
 use crate::write::{create, defaulted, delete};
 use crate::{decode, response};
 
 /// How many objects of a collection are deleted concurrently, so that they share the store's disk syncs.
-const WORKERS: usize = 16;
+const CONCURRENT_DELETES: usize = 16;
 
 pub async fn create(call: &Call<'_>) -> Result<Reply, ApiError> {
     let (code, object) = post(&WriteDeps::of(call.api, call.kind), call.kind, call.request).await?;
-    response::object(call, code, object)
+    response::object_reply(call, code, object)
 }
 
 /// Creates the object in the request body.
@@ -46,12 +46,12 @@ pub(super) async fn post(
     validation::ensure_namespace(kind, &mut object, &request.info.namespace)?;
     let writer = Writer::of(request, options.dry_run);
     let created = create::create(deps, kind, &writer, object).await?;
-    Ok((StatusCode::CREATED, conversion::bytes(deps.objects.converters(), kind, &created).await?))
+    Ok((StatusCode::CREATED, conversion::convert_bytes(deps.objects.converters(), kind, &created).await?))
 }
 
 pub async fn replace(call: &Call<'_>, status: bool) -> Result<Reply, ApiError> {
     let (code, object) = put(&WriteDeps::of(call.api, call.kind), call.kind, call.request, status).await?;
-    response::object(call, code, object)
+    response::object_reply(call, code, object)
 }
 
 /// Replaces an object or its status. Some kinds are created if they do not exist.
@@ -63,15 +63,15 @@ pub(super) async fn put(
 ) -> Result<(StatusCode, Bytes), ApiError> {
     let info = &request.info;
     let options = WriteOptions::parse(&request.query, "UpdateOptions")?;
-    let body = decode::read(request).await?;
+    let body = decode::read_encoded_body(request).await?;
     let writer = Writer::of(request, options.dry_run);
-    let mut abridged = Abridged::of(deps, kind, &writer).await?;
+    let mut abridged = AbridgedObject::of(deps, kind, &writer).await?;
     let short = abridged.as_ref().and_then(|abridged| without_spec(request, &body, abridged));
     // If the body without its spec fails to decode, decode the whole body, because the error message quotes it.
     let object = short
         .and_then(|short| decode::from_body(request, kind.object_schema(), &short, options.field_validation).ok())
-        .inspect(|object| request.audit(|audit_context| audit_context.decoded(object)))
-        .map_or_else(|| decode::audited(request, kind.object_schema(), &body, options.field_validation), Ok)?;
+        .inspect(|object| request.audit(|audit_context| audit_context.record_decoded_object(object)))
+        .map_or_else(|| decode::decode_and_audit(request, kind.object_schema(), &body, options.field_validation), Ok)?;
     decode::audit_defaults(request, kind, &object);
     let draft = |mut object: Value| {
         check_name(&object, &info.name)?;
@@ -93,7 +93,7 @@ pub(super) async fn put(
     // Unlike upstream, a PUT to the status of a missing Service returns 404.
     let mut may_create = !status && kind.strategy.flags().allow_create_on_update;
     loop {
-        match update_drafted(deps, &writer, &target, abridged.take(), &|_| next()).await {
+        match update_with_draft(deps, &writer, &target, abridged.take(), &|_| next()).await {
             Err(error) if error.code() == 404 && may_create => {}
             updated => return Ok((StatusCode::OK, updated?)),
         }
@@ -106,7 +106,7 @@ pub(super) async fn put(
 }
 
 /// Removes an unchanged spec from the body of a status PUT, unless the audit log records the body.
-fn without_spec(request: &Request, body: &(Encoding, Bytes), abridged: &Abridged) -> Option<(Encoding, Bytes)> {
+fn without_spec(request: &Request, body: &(Encoding, Bytes), abridged: &AbridgedObject) -> Option<(Encoding, Bytes)> {
     let mut is_recorded = false;
     request.audit(|audit_context| is_recorded = audit_context.records_request_body());
     if is_recorded || body.0 != Encoding::Json {
@@ -128,7 +128,7 @@ async fn create_on_update(
     deps.admission.authorize_create(request)?;
     meta::metadata_mut(&mut object).remove("resourceVersion");
     let created = create::create(deps, kind, writer, object).await?;
-    Ok((StatusCode::CREATED, conversion::bytes(deps.objects.converters(), kind, &created).await?))
+    Ok((StatusCode::CREATED, conversion::convert_bytes(deps.objects.converters(), kind, &created).await?))
 }
 
 pub async fn delete(call: &Call<'_>) -> Result<Reply, ApiError> {
@@ -148,13 +148,13 @@ pub async fn delete(call: &Call<'_>) -> Result<Reply, ApiError> {
     let code =
         if !deleted.gone && options.orphan_dependents == Some(false) { StatusCode::ACCEPTED } else { StatusCode::OK };
     // A deleted Namespace is returned too, although its OpenAPI says that the response is a Status.
-    if deleted.gone && !kind.row.returns_deleted() && !kind.is("", "namespaces") {
-        return Ok(Reply::json(code, &success(kind, &info.name, &deleted.uid)));
+    if deleted.gone && !kind.row.returns_deleted_object() && !kind.is("", "namespaces") {
+        return Ok(Reply::json(code, &success_status(kind, &info.name, &deleted.uid)));
     }
-    response::object(call, code, conversion::bytes(api, kind, &deleted.bytes).await?)
+    response::object_reply(call, code, conversion::convert_bytes(api, kind, &deleted.bytes).await?)
 }
 
-fn success(kind: &Kind, name: &str, uid: &str) -> Value {
+fn success_status(kind: &Kind, name: &str, uid: &str) -> Value {
     let mut details = json!({"name": name, "kind": kind.row.plural, "uid": uid});
     if !kind.row.group.is_empty() {
         details["group"] = kind.row.group.as_ref().into();
@@ -163,12 +163,12 @@ fn success(kind: &Kind, name: &str, uid: &str) -> Value {
 }
 
 /// Deletes the objects that a list with the same query returns, and responds with that list.
-pub async fn collection(call: &Call<'_>) -> Result<Reply, ApiError> {
+pub async fn delete_collection(call: &Call<'_>) -> Result<Reply, ApiError> {
     let Call { api, kind, request } = *call;
     let body = decode::delete_options(request).await?;
     let options = Deletion::parse(&body, &request.query)?;
     if corrupt_objects::is_unsafe_delete(call, &body) {
-        return Err(corrupt_objects::not_for_collections());
+        return Err(corrupt_objects::collection_delete_error());
     }
     let writer = Writer::of(request, options.dry_run);
     let (mut page, failure) = (read::snapshot(call).await?, OnceLock::new());
@@ -188,6 +188,6 @@ pub async fn collection(call: &Call<'_>) -> Result<Reply, ApiError> {
     };
     // After a failure, start no more deletions. Those in progress finish, because they may have ClusterIPs to release.
     let indexes = (0..items.len()).map_while(|at| failure.get().is_none().then_some(at));
-    stream::iter(indexes).for_each_concurrent(WORKERS, &delete).await;
+    stream::iter(indexes).for_each_concurrent(CONCURRENT_DELETES, &delete).await;
     failure.into_inner().map_or_else(|| read::reply(call, Snapshot { items: items.into(), ..page }), Err)
 }

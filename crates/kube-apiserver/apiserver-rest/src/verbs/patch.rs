@@ -22,7 +22,7 @@ use serde_json::Value;
 use super::{patch_errors, patch_fields};
 use crate::call::Call;
 use crate::response;
-use crate::write::abridged::Abridged;
+use crate::write::abridged::AbridgedObject;
 use crate::write::deps::WriteDeps;
 use crate::write::managed_fields::APPLY;
 use crate::write::update::{self, DraftMutation, Ownership, Rules, Target};
@@ -54,7 +54,7 @@ impl Patch {
     pub fn parse(media_type: &str, bytes: &Bytes) -> Result<Self, ApiError> {
         let mut field_problems = Vec::new();
         let mut content = match media_type {
-            JSON_PATCH => Content::Json(operations(bytes)?),
+            JSON_PATCH => Content::Json(parse_json_patch(bytes)?),
             MERGE_PATCH => {
                 let mut patch = parse_object(bytes)?;
                 drop_nulls(&mut patch, false);
@@ -62,7 +62,7 @@ impl Patch {
             }
             STRATEGIC if bytes.trim_ascii() == b"null" => Content::Strategic(Value::Null),
             STRATEGIC => Content::Strategic(parse_object(bytes)?),
-            APPLY => Content::Apply(configuration(bytes, &mut field_problems)?),
+            APPLY => Content::Apply(parse_apply_configuration(bytes, &mut field_problems)?),
             _ => {
                 return Err(ApiError::new(415, "UnsupportedMediaType", "415: Unsupported Media Type").without_details());
             }
@@ -74,12 +74,12 @@ impl Patch {
         }
         // Upstream decodes strategic and apply patches without a schema, which turns 2.0 into 2.
         if let Content::Strategic(value) | Content::Apply(value) = &mut content {
-            meta::whole_numbers(value);
+            meta::normalize_whole_floats(value);
         }
         Ok(Self { content, field_problems })
     }
 
-    pub fn config(&self) -> Option<&Value> {
+    pub fn apply_configuration(&self) -> Option<&Value> {
         match &self.content {
             Content::Apply(config) => Some(config),
             _ => None,
@@ -88,11 +88,11 @@ impl Patch {
 
     /// An apply updates `managedFields` itself.
     pub fn ownership(&self) -> Ownership {
-        if self.config().is_some() { Ownership::Tracked } else { Ownership::Changes }
+        if self.apply_configuration().is_some() { Ownership::Tracked } else { Ownership::Changes }
     }
 
     pub fn options(&self, query: &Query) -> Result<WriteOptions, ApiError> {
-        if self.config().is_some() { WriteOptions::of_apply(query) } else { WriteOptions::of_patch(query) }
+        if self.apply_configuration().is_some() { WriteOptions::of_apply(query) } else { WriteOptions::of_patch(query) }
     }
 
     fn apply(&self, request: &Request, schema: ObjectSchema<'_>, old: &Value) -> Result<Value, ApiError> {
@@ -166,7 +166,7 @@ impl Patch {
     }
 
     /// Returns whether this patch, other than an apply, names only the given top-level field.
-    fn names_only(&self, field: &str) -> bool {
+    fn has_only_field(&self, field: &str) -> bool {
         match &self.content {
             Content::Json(patch) => {
                 !patch.is_empty() && patch.iter().all(|step| step.path().as_str().split('/').nth(1) == Some(field))
@@ -199,7 +199,7 @@ impl Patch {
 }
 
 /// Parses an apply configuration in YAML or JSON.
-fn configuration(bytes: &[u8], field_problems: &mut Vec<String>) -> Result<Value, ApiError> {
+fn parse_apply_configuration(bytes: &[u8], field_problems: &mut Vec<String>) -> Result<Value, ApiError> {
     let value = match serde_json::from_slice(bytes) {
         Ok(value) => {
             field_problems.extend(patch_fields::of_json_configuration(bytes));
@@ -241,7 +241,7 @@ fn malformed(bytes: &[u8], wanted: &str) -> ApiError {
     ApiError::bad_request(schema::syntax_error(bytes).unwrap_or_else(unfit))
 }
 
-fn operations(bytes: &[u8]) -> Result<json_patch::Patch, ApiError> {
+fn parse_json_patch(bytes: &[u8]) -> Result<json_patch::Patch, ApiError> {
     let list: Value = serde_json::from_slice(bytes).map_err(|_| malformed(bytes, "jsonpatch.Patch"))?;
     let count =
         if list.is_null() { 0 } else { list.as_array().ok_or_else(|| malformed(bytes, "jsonpatch.Patch"))?.len() };
@@ -251,7 +251,7 @@ fn operations(bytes: &[u8]) -> Result<json_patch::Patch, ApiError> {
         )));
     }
     // An unknown operation gets the same error as one that cannot be applied.
-    patch_operations::read(list).map_err(|_| patch_errors::rejected())
+    patch_operations::decode_patch(list).map_err(|_| patch_errors::rejected())
 }
 
 /// Drops null members from list items. RFC 7386 takes a list as it is, but upstream treats these nulls as absent, and
@@ -282,7 +282,7 @@ fn strategic(request: &Request, schema: ObjectSchema<'_>, old: &Value, patch: &V
 
 pub async fn patch(call: &Call<'_>, status: bool) -> Result<Reply, ApiError> {
     let (code, object) = patch_object(&WriteDeps::of(call.api, call.kind), call.kind, call.request, status).await?;
-    response::object(call, code, object)
+    response::object_reply(call, code, object)
 }
 
 /// Patches an object or its status. An apply creates an object that does not exist.
@@ -300,26 +300,30 @@ pub(super) async fn patch_object(
         Target { conditional: patch.has_version(), ownership: patch.ownership(), ..Target::of(kind, info, rules) };
     let writer = Writer::of(request, options.dry_run);
     // Client-side apply gets no warning: it sends a status-only patch whenever the manifest includes a status.
-    if !status && kind.row.has(Sub::Status) && patch.names_only("status") && !is_client_side_apply(request) {
+    if !status
+        && kind.row.has_subresource(Sub::Status)
+        && patch.has_only_field("status")
+        && !is_client_side_apply(request)
+    {
         request.warn("status: ignored by this request; patch the status subresource (kubectl --subresource=status)");
-    } else if status && patch.names_only("spec") {
+    } else if status && patch.has_only_field("spec") {
         request.warn("spec: ignored by the status subresource; patch the main resource");
     }
-    let makes = patch.config().filter(|_| !status);
-    let whole = |old: &Value| defaulted(kind, patched(kind, request, &patch, old, &options)?);
+    let makes = patch.apply_configuration().filter(|_| !status);
+    let whole = |old: &Value| defaulted(kind, patched_object(kind, request, &patch, old, &options)?);
     let ignores_spec = status && (kind.custom.is_some() || kind.is(crd::GROUP, crd::PLURAL));
     let spares_spec = (ignores_spec || kind.strategy.flags().independent_status) && patch.keeps_spec();
     let change = |old: &Value| if spares_spec { apply_without_spec(old, status, &whole) } else { whole(old) };
     for _ in 0..MAX_APPLY_ATTEMPTS {
-        let abridged = if spares_spec { Abridged::of(deps, kind, &writer).await? } else { None };
-        let updated = update::update_drafted(deps, &writer, &target, abridged, &change).await;
+        let abridged = if spares_spec { AbridgedObject::of(deps, kind, &writer).await? } else { None };
+        let updated = update::update_with_draft(deps, &writer, &target, abridged, &change).await;
         let Some(config) = makes.filter(|_| matches!(&updated, Err(error) if error.code() == 404)) else {
             return Ok((StatusCode::OK, updated?));
         };
         match Box::pin(create_on_apply(deps, kind, request, config, &options, &writer)).await {
             Err(error) if error.reason() == "AlreadyExists" => {}
             created => {
-                let created = conversion::bytes(deps.objects.converters(), kind, &created?).await?;
+                let created = conversion::convert_bytes(deps.objects.converters(), kind, &created?).await?;
                 return Ok((StatusCode::CREATED, created));
             }
         }
@@ -353,7 +357,7 @@ async fn create_on_apply(
     writer: &Writer<'_>,
 ) -> Result<Bytes, ApiError> {
     deps.admission.authorize_create(request)?;
-    let mut object = applied(kind, request, config, None, options)?;
+    let mut object = server_side_apply(kind, request, config, None, options)?;
     let uid = meta::uid(&object);
     if !uid.is_empty() {
         let why = format!("uid mismatch: the provided object specified uid {uid}, and no existing object was found");
@@ -380,7 +384,7 @@ async fn read_patch(request: &Request) -> Result<Patch, ApiError> {
     let bytes = request.read_body().await?;
     let is_yaml = media_type == APPLY && !bytes.starts_with(b"{\"");
     let patch = Patch::parse(media_type, &if is_yaml { bytes } else { body::replace_invalid_utf8(bytes) })?;
-    if patch.config().is_some() && !patch.field_problems.is_empty() {
+    if patch.apply_configuration().is_some() && !patch.field_problems.is_empty() {
         let words =
             format!("error strict decoding YAML: error converting YAML to JSON: {}", patch.field_problems.join(", "));
         match WriteOptions::of_apply(&request.query)?.field_validation {
@@ -395,7 +399,7 @@ async fn read_patch(request: &Request) -> Result<Patch, ApiError> {
 }
 
 /// Returns the patched object, after checking that its identity is unchanged.
-pub fn patched(
+pub fn patched_object(
     kind: &Kind,
     request: &Request,
     patch: &Patch,
@@ -413,8 +417,8 @@ pub fn patched(
     };
     let options = &WriteOptions { force: options.force || released.is_some(), ..*options };
     let old = released.as_ref().unwrap_or(old);
-    let mut new = match patch.config() {
-        Some(config) => applied(kind, request, config, Some(old), options)?,
+    let mut new = match patch.apply_configuration() {
+        Some(config) => server_side_apply(kind, request, config, Some(old), options)?,
         None => patch.apply_and_validate(request, kind.object_schema(), old, options.field_validation)?,
     };
     update::check_name(&new, meta::name(old))?;
@@ -437,7 +441,7 @@ pub fn patched(
     Ok(new)
 }
 
-fn applied(
+fn server_side_apply(
     kind: &Kind,
     request: &Request,
     config: &Value,

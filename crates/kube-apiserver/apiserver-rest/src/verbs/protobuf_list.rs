@@ -5,9 +5,9 @@ use std::sync::Arc;
 use apiserver_model::blocking;
 use apiserver_model::catalog::Kind;
 use apiserver_model::http::accept::META_V1_BETA1;
-use apiserver_model::http::parts::Parts;
+use apiserver_model::http::parts::ChunkedBody;
 use apiserver_model::http::reply::Payload;
-use apiserver_model::http::wire::{METADATA, encoded, schema_by_name};
+use apiserver_model::http::wire::{METADATA, encode_with_schema, schema_by_name};
 use apiserver_storage::cache::{Entry, Items};
 use bytes::Bytes;
 use serde_json::Value;
@@ -15,21 +15,21 @@ use serde_json::Value;
 const LIST_META: &str = "io.k8s.apimachinery.pkg.apis.meta.v1.ListMeta";
 const ITEMS: u32 = 2;
 /// Longer lists are encoded off the async workers, so that other requests do not wait.
-const MANY_ITEMS: usize = 1000;
+const MAX_INLINE_ITEMS: usize = 1000;
 
 /// Encodes a list in its envelope from the cached messages. Returns `None` if the kind has no protobuf form.
 pub fn list(kind: &Arc<Kind>, metadata: &Value, items: &Items) -> Option<Payload> {
     let node = kind.message.clone()?;
     let length = items_length(items, |entry| entry.message_length(&node));
-    let messages = items.clone().map(move |entry| entry.message(&node));
-    enveloped(&kind.row.api_version(), &kind.row.list_kind(), metadata, length, messages)
+    let messages = items.clone().map(move |entry| entry.protobuf_message(&node));
+    list_envelope(&kind.row.api_version(), &kind.row.list_kind(), metadata, length, messages)
 }
 
 /// Encodes the items as a `PartialObjectMetadataList`.
 pub fn metadata_list(version: &str, metadata: &Value, items: &Items) -> Option<Payload> {
-    let length = items_length(items, Entry::partial_message_length);
-    let messages = items.clone().map(|entry| entry.partial_message());
-    enveloped(version, "PartialObjectMetadataList", metadata, length, messages)
+    let length = items_length(items, Entry::metadata_message_length);
+    let messages = items.clone().map(|entry| entry.metadata_message());
+    list_envelope(version, "PartialObjectMetadataList", metadata, length, messages)
 }
 
 /// Returns the tag and length prefix of an item.
@@ -41,11 +41,11 @@ fn item_prefix(number: u32, length: usize) -> Vec<u8> {
 
 fn items_length(items: &Items, length: impl Fn(&Entry) -> usize) -> usize {
     let with_head = |length: usize| item_prefix(ITEMS, length).len() + length;
-    let sum = || items.total(|entry| with_head(length(entry)));
-    if items.len() > MANY_ITEMS { blocking::run_blocking(sum) } else { sum() }
+    let sum = || items.sum_by(|entry| with_head(length(entry)));
+    if items.len() > MAX_INLINE_ITEMS { blocking::run_blocking(sum) } else { sum() }
 }
 
-fn enveloped(
+fn list_envelope(
     version: &str,
     kind: &str,
     metadata: &Value,
@@ -54,11 +54,11 @@ fn enveloped(
 ) -> Option<Payload> {
     // In v1beta1, this list has its items in field 1 and its metadata in field 2.
     let (of_metadata, of_items) = if version == META_V1_BETA1 { (ITEMS, METADATA) } else { (METADATA, ITEMS) };
-    let metadata = protobuf::field(of_metadata, &encoded(metadata, &schema_by_name(LIST_META)?)?);
+    let metadata = protobuf::field(of_metadata, &encode_with_schema(metadata, &schema_by_name(LIST_META)?)?);
     let mut head = protobuf::envelope_head(version, kind, metadata.len() + items_length);
     head.extend(metadata);
     let pieces = messages.flat_map(move |message| [item_prefix(of_items, message.len()).into(), message]);
-    Some(Payload::Parts(Parts::sized(head.len() + items_length, std::iter::once(head.into()).chain(pieces))))
+    Some(Payload::Parts(ChunkedBody::sized(head.len() + items_length, std::iter::once(head.into()).chain(pieces))))
 }
 
 #[cfg(test)]
@@ -95,7 +95,7 @@ mod tests {
         assert!(raw(&pieces.concat(), "ConfigMapList").ends_with(&pieces[4]));
         let node = kind.message.as_ref().expect("a message");
         assert_eq!(protobuf::decode(&pieces[4], node).expect("a message")["metadata"], entries[1].value()["metadata"]);
-        assert_eq!(entries[0].message(node).as_ptr(), pieces[2].as_ptr(), "no object is copied");
+        assert_eq!(entries[0].protobuf_message(node).as_ptr(), pieces[2].as_ptr(), "no object is copied");
 
         let Some(Payload::Parts(pieces)) = metadata_list(META_V1, &metadata, &entries.to_vec().into()) else {
             panic!("a list in parts")

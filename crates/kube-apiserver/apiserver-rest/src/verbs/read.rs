@@ -23,7 +23,7 @@ use serde_json::{Map, Value};
 use super::corrupt_objects::{MAX_CAUSES, list_error};
 use super::{list_encoding, list_options, protobuf_list};
 use crate::call::Call;
-use crate::response::{self, Include};
+use crate::response::{self, IncludeObject};
 
 /// How many objects are read from the store per request when a list is served at an old revision.
 const STORE_PAGE: u16 = 500;
@@ -43,12 +43,12 @@ pub async fn get(call: &Call<'_>) -> Result<Reply, ApiError> {
     let Call { api, kind, request } = *call;
     reject_export(&request.query)?;
     let features = api.catalog().features;
-    let entry = find(&Read { resource: &api.caches().resource(kind), kind, request, features }).await?;
+    let entry = find_object(&Read { resource: &api.caches().resource(kind), kind, request, features }).await?;
     let entry = entry.ok_or_else(|| ApiError::not_found(kind.row.group_resource(), &request.info.name))?;
     if let Some(node) = response::protobuf_schema(call) {
-        return Ok(response::message(call, StatusCode::OK, &entry.served_as(kind).message(node)));
+        return Ok(response::protobuf_reply(call, StatusCode::OK, &entry.served_as(kind).protobuf_message(node)));
     }
-    response::object(call, StatusCode::OK, conversion::bytes(api, kind, &entry.body).await?)
+    response::object_reply(call, StatusCode::OK, conversion::convert_bytes(api, kind, &entry.body).await?)
 }
 
 /// Rejects the removed `export` parameter, whose users expect an object without cluster-specific fields.
@@ -60,10 +60,10 @@ pub(crate) fn reject_export(query: &Query) -> Result<(), ApiError> {
 }
 
 /// Reads one object, from the store if its cache lags or is still loading.
-pub(super) async fn find(read: &Read<'_>) -> Result<Option<Arc<Entry>>, ApiError> {
+pub(super) async fn find_object(read: &Read<'_>) -> Result<Option<Arc<Entry>>, ApiError> {
     let Read { resource, kind, request, .. } = *read;
     let key = kind.key(&request.info.namespace, &request.info.name);
-    let is_cached = match revision(&request.query)? {
+    let is_cached = match parse_resource_version(&request.query)? {
         Some(0) => resource.check_ready().is_ok(),
         Some(revision) => {
             resource.ready().await?;
@@ -79,7 +79,7 @@ pub(super) async fn find(read: &Read<'_>) -> Result<Option<Arc<Entry>>, ApiError
         return resource.cache().ok_or_else(ApiError::no_such_path)?.find(&key);
     }
     let stored = Box::pin(resource.get(&resource.key(&request.info.namespace, &request.info.name))).await?;
-    stored.map(|stored| decoded(kind, &key, &stored).ok_or_else(|| kind.unreadable(&key))).transpose()
+    stored.map(|stored| decode_entry(kind, &key, &stored).ok_or_else(|| kind.unreadable_error(&key))).transpose()
 }
 
 async fn newest_revision(Read { resource, request, .. }: &Read<'_>) -> Result<u64, ApiError> {
@@ -89,12 +89,12 @@ async fn newest_revision(Read { resource, request, .. }: &Read<'_>) -> Result<u6
     }
 }
 
-fn decoded(kind: &Kind, key: &str, stored: &store::Stored) -> Option<Arc<Entry>> {
+fn decode_entry(kind: &Kind, key: &str, stored: &store::StoredValue) -> Option<Arc<Entry>> {
     let decoded = Entry::decode(kind.storage_kind(), EventType::Added, key, &stored.value, stored.revision);
     decoded.ok().map(|(entry, _)| Arc::new(entry))
 }
 
-fn revision(query: &Query) -> Result<Option<u64>, ApiError> {
+fn parse_resource_version(query: &Query) -> Result<Option<u64>, ApiError> {
     let Some(text) = query.non_empty("resourceVersion") else { return Ok(None) };
     let invalid = || {
         let why = format!("strconv.ParseUint: parsing {text:?}: invalid syntax");
@@ -169,7 +169,7 @@ enum VersionMatch {
 
 impl VersionMatch {
     fn parse(query: &Query, limit: usize) -> Result<Self, ApiError> {
-        let version = revision(query)?;
+        let version = parse_resource_version(query)?;
         let matching = query.non_empty("resourceVersionMatch");
         match (matching, version) {
             (Some("NotOlderThan"), Some(0)) | (None, Some(0)) => Ok(Self::Any),
@@ -192,11 +192,11 @@ pub async fn snapshot(call: &Call<'_>) -> Result<Snapshot, ApiError> {
     let Call { api, kind, request } = *call;
     let features = api.catalog().features;
     let read = Read { resource: &api.caches().resource(kind), kind, request, features };
-    select(&read, api, api.rest_options().paginates_version_zero).await
+    select_objects(&read, api, api.rest_options().paginates_version_zero).await
 }
 
 /// Implements [`snapshot`]. `webhooks` converts custom resources.
-pub(super) async fn select(
+pub(super) async fn select_objects(
     read: &Read<'_>,
     webhooks: &dyn WebhookTransport,
     paginates_version_zero: bool,
@@ -219,20 +219,20 @@ pub(super) async fn select(
             if query.non_empty("resourceVersion").is_some_and(|version| version != "0") {
                 return Err(ApiError::bad_request("specifying resource version is not allowed when using continue"));
             }
-            let at = if token.rv < 0 { resource.feed().fresh().await? } else { token.rv.unsigned_abs() };
+            let at = if token.rv < 0 { resource.feed().wait_until_fresh().await? } else { token.rv.unsigned_abs() };
             // The first page may have come from a server whose cache is ahead. The next page is then read from the
             // store.
             if resource.feed().revision() < at && resource.feed().latest().await? < at {
                 resource.feed().wait_for(at).await?;
             }
-            at_revision(read, &*cache()?, &selection, Some(token.key(&selection)), at, limit).await?
+            list_at_revision(read, &*cache()?, &selection, Some(token.key(&selection)), at, limit).await?
         }
         None => match VersionMatch::parse(query, limit)? {
             VersionMatch::Exact(revision) => {
                 resource.feed().wait_for(revision).await?;
-                at_revision(read, &*cache()?, &selection, None, revision, limit).await?
+                list_at_revision(read, &*cache()?, &selection, None, revision, limit).await?
             }
-            VersionMatch::Latest => latest(read, &selection, limit).await?,
+            VersionMatch::Latest => list_latest(read, &selection, limit).await?,
             VersionMatch::NotOlderThan(revision) => {
                 resource.feed().wait_for(revision).await?;
                 cached(read, &*cache()?, &selection, limit)?
@@ -241,7 +241,7 @@ pub(super) async fn select(
         },
     };
     if kind.converts_locally() || kind.converter.is_some() {
-        let mut items = conversion::entries(webhooks, kind, page.items.into_vec()).await?;
+        let mut items = conversion::convert_entries(webhooks, kind, page.items.into_vec()).await?;
         items.retain(|entry| !selects_after_conversion || wanted.matches(entry));
         page.items = items.into();
     }
@@ -250,7 +250,7 @@ pub(super) async fn select(
 
 /// Lists the latest revision. If the cache does not catch up, it reads the store, but only for a short list: a busy
 /// server's cache lags too, and cannot spare the memory.
-async fn latest(read: &Read<'_>, selection: &Selection, limit: usize) -> Result<Snapshot, ApiError> {
+async fn list_latest(read: &Read<'_>, selection: &Selection, limit: usize) -> Result<Snapshot, ApiError> {
     let Read { resource, .. } = *read;
     resource.prepare_list(&read.request.info.namespace).await?;
     let revision = newest_revision(read).await?;
@@ -259,7 +259,7 @@ async fn latest(read: &Read<'_>, selection: &Selection, limit: usize) -> Result<
     let is_short = || (1..=MAX_STORE_LIST).contains(&limit) || cache.len() <= MAX_STORE_LIST;
     match reached {
         Ok(()) => cached(read, &cache, selection, limit),
-        Err(_) if is_short() => Box::pin(from_store(read, selection, None, revision, limit)).await,
+        Err(_) if is_short() => Box::pin(list_from_store(read, selection, None, revision, limit)).await,
         Err(selects_after_conversion) => Err(selects_after_conversion),
     }
 }
@@ -282,7 +282,7 @@ fn list_checked<T>(read: &Read<'_>, cache: &Cache, selection: &Selection, list: 
 
 /// Lists at a past revision, from the cache if its history reaches that far and otherwise from the store. In both cases
 /// the revision expires when the store is compacted.
-async fn at_revision(
+async fn list_at_revision(
     read: &Read<'_>,
     cache: &Cache,
     selection: &Selection,
@@ -292,17 +292,17 @@ async fn at_revision(
 ) -> Result<Snapshot, ApiError> {
     let Read { resource, .. } = *read;
     if !resource.has_revision(revision).await? {
-        return Err(expired(read, after).await);
+        return Err(expired_continue_error(read, after).await);
     }
     let reached = resource.feed().revision() >= revision;
     let list = || reached.then(|| cache.snapshot_at(selection, after.as_deref(), limit, revision)).flatten();
     match list_checked(read, cache, selection, list)? {
         Some(listed) => Ok(listed),
-        None => from_store(read, selection, after, revision, limit).await,
+        None => list_from_store(read, selection, after, revision, limit).await,
     }
 }
 
-async fn from_store(
+async fn list_from_store(
     read: &Read<'_>,
     selection: &Selection,
     after: Option<String>,
@@ -316,17 +316,17 @@ async fn from_store(
     let mut items: Vec<Arc<Entry>> = Vec::new();
     loop {
         let Some(page) = resource.page(&prefix, &start, revision, STORE_PAGE).await? else {
-            return Err(expired(read, after).await);
+            return Err(expired_continue_error(read, after).await);
         };
         let total = page.items.len() as u64;
         for (at, stored) in page.items.iter().enumerate() {
             start = format!("{}\0", stored.key);
             let key = stored.key.strip_prefix(base).unwrap_or_default();
-            match decoded(kind, key, stored) {
+            match decode_entry(kind, key, stored) {
                 Some(entry) if selection.matches(&entry) => items.push(entry),
                 None if selection.may_select(key) => {
                     return Err(list_error(read.features, kind, base, &[key.to_owned()])
-                        .unwrap_or_else(|| kind.unreadable(key)));
+                        .unwrap_or_else(|| kind.unreadable_error(key)));
                 }
                 _ => {}
             }
@@ -344,9 +344,9 @@ async fn from_store(
 }
 
 /// Returns a 410 with a token that lets the client continue inconsistently.
-async fn expired(read: &Read<'_>, after: Option<String>) -> ApiError {
+async fn expired_continue_error(read: &Read<'_>, after: Option<String>) -> ApiError {
     let Some(after) = after else { return ApiError::expired(store::TOO_OLD) };
-    match read.resource.feed().fresh().await {
+    match read.resource.feed().wait_until_fresh().await {
         Ok(revision) => {
             ApiError::expired(store::EXPIRED).with_continue(Continue::after(read.request, &after, revision).encode())
         }
@@ -397,11 +397,11 @@ pub fn reply(call: &Call<'_>, page: Snapshot) -> Result<Reply, ApiError> {
         return Ok(Reply::new(StatusCode::OK, protobuf::MEDIA_TYPE, list));
     }
     let payload = match request.accept.shape {
-        Shape::Object => list_encoding::objects(kind, &metadata, page.items),
+        Shape::Object => list_encoding::objects_as_json(kind, &metadata, page.items),
         Shape::Metadata(_) => return Err(response::not_an_object_error(&kind.row)),
-        Shape::MetadataList(version) => list_encoding::metadata(version, &metadata, page.items),
+        Shape::MetadataList(version) => list_encoding::partial_metadata_list(version, &metadata, page.items),
         Shape::Table(version) => {
-            list_encoding::table(kind, version, metadata, page.items, request.now, Include::parse(request)?)
+            list_encoding::table(kind, version, metadata, page.items, request.now, IncludeObject::parse(request)?)
         }
     };
     Ok(Reply::new(StatusCode::OK, JSON, payload))

@@ -113,14 +113,14 @@ pub async fn watch(call: &Call<'_>) -> Result<Reply, ApiError> {
     let mut selection = Selection::parse(&kind.row, namespace, &request.query)?;
     // The watch was authorized only for this name.
     if !request.info.name.is_empty() {
-        selection = selection.named(&request.info.name)?;
+        selection = selection.with_object_name(&request.info.name)?;
     }
     let resource = api.caches().resource(kind);
     resource.ready().await?;
     let feed = resource.feed();
     match options.fresh {
         Freshness::Any => {}
-        Freshness::Latest => drop(feed.fresh().await?),
+        Freshness::Latest => drop(feed.wait_until_fresh().await?),
         Freshness::Reached(revision) => feed.wait_for(revision).await?,
     }
     let resumable = match options.start {
@@ -151,9 +151,9 @@ pub async fn watch(call: &Call<'_>) -> Result<Reply, ApiError> {
             match initial.len() {
                 0 => {}
                 1 if kind.converter.is_none()
-                    && initial.total(|entry| entry.body.len()) <= stall::MAX_BUFFERED_BYTES =>
+                    && initial.sum_by(|entry| entry.body.len()) <= stall::MAX_BUFFERED_BYTES =>
                 {
-                    session.ready.extend(initial.map(|entry| session.encoder.entry(EventType::Added, &entry)));
+                    session.ready.extend(initial.map(|entry| session.encoder.entry_frame(EventType::Added, &entry)));
                 }
                 _ => {
                     // Like a list, a larger initial state keeps its seat until it is sent or the request times out.
@@ -165,17 +165,17 @@ pub async fn watch(call: &Call<'_>) -> Result<Reply, ApiError> {
             }
             let may_compress = options.initial_end && api.catalog().features.is_on(Gate::WatchListCompression);
             Ok(if websocket::is_upgrade_request(&request.headers) {
-                Reply::stream(content_type, session.stream(Chunks::Messages))
+                Reply::stream(content_type, session.stream(ChunkMode::Messages))
             } else if may_compress && request.accept.gzip {
-                Reply::stream(content_type, session.stream(Chunks::Gzip))
-                    .with(header::CONTENT_ENCODING, HeaderValue::from_static("gzip"))
-                    .with(header::VARY, HeaderValue::from_static("Accept-Encoding"))
+                Reply::stream(content_type, session.stream(ChunkMode::Gzip))
+                    .with_header(header::CONTENT_ENCODING, HeaderValue::from_static("gzip"))
+                    .with_header(header::VARY, HeaderValue::from_static("Accept-Encoding"))
             } else {
-                Reply::stream(content_type, session.stream(Chunks::Plain))
+                Reply::stream(content_type, session.stream(ChunkMode::Plain))
             })
         }
         Err(lost) => {
-            let frame = encoder.lost(&lost);
+            let frame = encoder.expired_frame(&lost);
             Ok(Reply::stream(content_type, futures::stream::once(async move { Ok(frame) })))
         }
     }
@@ -218,7 +218,7 @@ fn first_bookmark(slot: u32, now: Instant) -> Instant {
 
 /// How frames become the chunks of the response.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Chunks {
+enum ChunkMode {
     Plain,
     /// Each frame is one WebSocket message, and is neither joined nor cut.
     Messages,
@@ -286,36 +286,36 @@ impl Session {
         }
     }
 
-    fn stream(self, chunks: Chunks) -> impl Stream<Item = Result<Bytes, BoxError>> + Send + 'static {
+    fn stream(self, chunks: ChunkMode) -> impl Stream<Item = Result<Bytes, BoxError>> + Send + 'static {
         futures::stream::unfold((Box::new(self), None::<PendingFrame>), move |(mut session, last)| async move {
             drop(last);
-            let mut frame = session.frame().await?;
-            let compresses = chunks == Chunks::Gzip && session.initial.is_some();
-            if chunks != Chunks::Messages {
+            let mut frame = session.next_frame().await?;
+            let compresses = chunks == ChunkMode::Gzip && session.initial.is_some();
+            if chunks != ChunkMode::Messages {
                 frame = joined(frame, &mut session.ready, if compresses { BATCH_BYTES } else { HTTP2_FRAME_BYTES });
                 if let Some(rest) = stall::split_frame(&mut frame) {
                     session.ready.push_front(rest);
                 }
             }
             let chunk = match chunks {
-                Chunks::Gzip if compresses => gzip::member(&frame).map_err(BoxError::from),
-                Chunks::Gzip => Ok(gzip::stored_member(&frame)),
-                Chunks::Plain | Chunks::Messages => Ok(frame),
+                ChunkMode::Gzip if compresses => gzip::gzip_member(&frame).map_err(BoxError::from),
+                ChunkMode::Gzip => Ok(gzip::uncompressed_member(&frame)),
+                ChunkMode::Plain | ChunkMode::Messages => Ok(frame),
             };
             let handed = PendingFrame::within(session.request_timeout);
             Some((chunk, (session, Some(handed))))
         })
     }
 
-    async fn frame(&mut self) -> Option<Bytes> {
+    async fn next_frame(&mut self) -> Option<Bytes> {
         loop {
             if let Some(frame) = self.ready.pop_front() {
                 return Some(frame);
             }
             if let Some(initial) = self.initial.take() {
-                if let Err(error) = Box::pin(self.take_initial(initial)).await {
+                if let Err(error) = Box::pin(self.queue_initial_events(initial)).await {
                     self.initial_end = None;
-                    self.end(self.encoder.error(&error));
+                    self.end_with_frame(self.encoder.error(&error));
                 }
                 continue;
             }
@@ -339,15 +339,16 @@ impl Session {
     }
 
     /// Encodes the next batch of initial events.
-    async fn take_initial(&mut self, initial: Revocable<Items>) -> Result<(), ApiError> {
-        let mut batch = initial.with(next_initial_batch).map_err(|recalled| ApiError::expired(recalled.to_string()))?;
+    async fn queue_initial_events(&mut self, initial: Revocable<Items>) -> Result<(), ApiError> {
+        let mut batch =
+            initial.with_value(next_initial_batch).map_err(|recalled| ApiError::expired(recalled.to_string()))?;
         self.initial = (!batch.is_empty()).then_some(initial);
         // Without a webhook, objects are converted as they are encoded.
         if self.encoder.kind.converter.is_some() {
-            batch = conversion::entries(&*self.api, &self.encoder.kind, batch).await?;
+            batch = conversion::convert_entries(&*self.api, &self.encoder.kind, batch).await?;
             batch.retain(|entry| self.selection.matches(entry));
         }
-        self.ready.extend(batch.iter().map(|entry| self.encoder.entry(EventType::Added, entry)));
+        self.ready.extend(batch.iter().map(|entry| self.encoder.entry_frame(EventType::Added, entry)));
         Ok(())
     }
 
@@ -358,34 +359,34 @@ impl Session {
             () = &mut self.stopped => {
                 // The last bookmark lets the client resume without older history.
                 self.deadline = Instant::now();
-                self.tick();
+                self.on_timer();
             }
-            () = &mut self.timer => self.tick(),
+            () = &mut self.timer => self.on_timer(),
             batch = self.watcher.next() => match batch {
                 // The kind is no longer served.
                 Ok(None) => self.done = true,
-                Ok(Some(batch)) => self.take(batch).await,
-                Err(lost) => self.end(self.encoder.lost(&lost)),
+                Ok(Some(batch)) => self.queue_events(batch).await,
+                Err(lost) => self.end_with_frame(self.encoder.expired_frame(&lost)),
             },
         }
     }
 
-    async fn take(&mut self, batch: Vec<Arc<Event>>) {
+    async fn queue_events(&mut self, batch: Vec<Arc<Event>>) {
         let converted = match self.encoder.kind.converter {
             // Boxed, or every watch would reserve memory for a webhook call.
-            Some(_) => Box::pin(conversion::events(&*self.api, &self.encoder.kind, batch)).await,
+            Some(_) => Box::pin(conversion::convert_events(&*self.api, &self.encoder.kind, batch)).await,
             None => Ok(batch),
         };
         match converted {
             Ok(batch) => {
-                let frames = batch.iter().filter_map(|event| self.encoder.event(event, &self.selection));
+                let frames = batch.iter().filter_map(|event| self.encoder.event_frame(event, &self.selection));
                 self.ready.extend(frames);
             }
-            Err(error) => self.end(self.encoder.error(&error)),
+            Err(error) => self.end_with_frame(self.encoder.error(&error)),
         }
     }
 
-    fn end(&mut self, frame: Bytes) {
+    fn end_with_frame(&mut self, frame: Bytes) {
         self.ready.push_back(frame);
         self.done = true;
     }
@@ -396,7 +397,7 @@ impl Session {
         (revision >= self.bookmarks_from? && self.watcher.is_drained()).then(|| self.encoder.bookmark(revision, false))
     }
 
-    fn tick(&mut self) {
+    fn on_timer(&mut self) {
         let now = Instant::now();
         self.done = now >= self.deadline;
         let bookmark = self.bookmark();

@@ -38,17 +38,17 @@ const CRD_SPEC: Fields = Fields::Except(&[("versions", Fields::Except(&[("schema
 const MAX_BODY_BYTES: usize = 200_000;
 
 /// A cached object, and where its omitted parts are.
-pub(crate) struct Abridged {
+pub(crate) struct AbridgedObject {
     entry: Arc<Entry>,
-    parts: Parts,
+    parts: OmittedRanges,
     value: Value,
 }
 
-impl Abridged {
+impl AbridgedObject {
     /// Abridges the object of a status request. Returns `None` if the write needs the whole object.
     pub async fn of(deps: &WriteDeps<'_>, kind: &Kind, writer: &Writer<'_>) -> Result<Option<Self>, ApiError> {
         let request = writer.request.filter(|request| request.info.subresource == "status" && !writer.dry_run);
-        let Some(request) = request.filter(|_| needed_spec(kind).is_some()) else { return Ok(None) };
+        let Some(request) = request.filter(|_| spec_fields_for_status(kind).is_some()) else { return Ok(None) };
         if deps.admission.has_status_rules(kind, writer).await? {
             return Ok(None);
         }
@@ -57,13 +57,13 @@ impl Abridged {
 
     /// Abridges a cached object for a status write that no webhook or policy sees.
     pub fn cached(deps: &WriteDeps<'_>, kind: &Kind, namespace: &str, name: &str) -> Option<Self> {
-        let needed = needed_spec(kind)?;
+        let needed = spec_fields_for_status(kind)?;
         // If reading added defaults or pruned fields, the whole object must be written again.
         Self::new(deps.objects.cached(namespace, name).filter(|entry| !entry.is_outdated)?, needed)
     }
 
     fn new(entry: Arc<Entry>, needed: Fields) -> Option<Self> {
-        let (parts, mut spec) = (Parts::of(&entry.body)?, Vec::new());
+        let (parts, mut spec) = (OmittedRanges::of(&entry.body)?, Vec::new());
         skim::prune(&mut Skim::new(&entry.body[parts.spec.clone()]), needed, &mut spec).ok()?;
         // A status write never changes the `f:spec` field sets, so each is replaced by a small numbered placeholder.
         let sets: Vec<String> = (0..parts.owned.len()).map(|number| format!(r#"{{"f:{number}":{{}}}}"#)).collect();
@@ -98,7 +98,7 @@ impl Abridged {
 
     /// Returns a JSON request with a null spec, if its spec has exactly the stored bytes.
     pub fn without_spec(&self, body: &[u8]) -> Option<Vec<u8>> {
-        let spec = Parts::of(body)?.spec;
+        let spec = OmittedRanges::of(body)?.spec;
         (body.len() <= MAX_BODY_BYTES && body[spec.clone()] == *self.spec())
             .then(|| [&body[..spec.start], b"null".as_slice(), &body[spec.end..]].concat())
     }
@@ -106,7 +106,7 @@ impl Abridged {
     /// Puts the omitted parts into the updated object. Returns `None` if the update merged their field managers, or if
     /// the whole object may be too large.
     pub fn restore(&self, json: &[u8]) -> Option<Vec<u8>> {
-        let parts = Parts::of(json)?;
+        let parts = OmittedRanges::of(json)?;
         let original = |set: &Range<usize>| {
             let number = std::str::from_utf8(&json[set.clone()]).ok()?.strip_prefix("{\"f:")?.strip_suffix("\":{}}")?;
             Some(&self.entry.body[self.parts.owned.get(number.parse::<usize>().ok()?)?.clone()])
@@ -117,7 +117,7 @@ impl Abridged {
 }
 
 /// Returns the fields of the spec that a status write reads, for the kinds that can be abridged.
-fn needed_spec(kind: &Kind) -> Option<Fields> {
+fn spec_fields_for_status(kind: &Kind) -> Option<Fields> {
     if let Some(custom) = &kind.custom {
         let is_unconverted = kind.stored_as.is_none() && kind.converter.is_none();
         return (is_unconverted && !custom.status_reads_spec()).then_some(Fields::Only(&[]));
@@ -132,13 +132,13 @@ fn needed_spec(kind: &Kind) -> Option<Fields> {
 }
 
 /// The byte ranges of the spec and of its `managedFields` entries in an encoded object.
-struct Parts {
+struct OmittedRanges {
     /// Each `f:spec` in `managedFields`.
     owned: Vec<Range<usize>>,
     spec: Range<usize>,
 }
 
-impl Parts {
+impl OmittedRanges {
     /// Returns `None` unless the object has exactly one spec.
     fn of(json: &[u8]) -> Option<Self> {
         let (mut owned, mut specs) = (Vec::new(), Vec::new());
@@ -147,12 +147,12 @@ impl Parts {
             start..start + part.len()
         };
         let mut manager = |entry: &mut Skim<'_>| {
-            field(entry, b"fieldsV1", |set| {
-                field(set, b"f:spec", |set| set.skip().map(|set| owned.push(position(set))))
+            read_one_field(entry, b"fieldsV1", |set| {
+                read_one_field(set, b"f:spec", |set| set.skip().map(|set| owned.push(position(set))))
             })
         };
         let scanned = <Skim>::new(json).members(|value, name| match name {
-            b"metadata" => field(value, b"managedFields", |list| list.items(&mut manager)),
+            b"metadata" => read_one_field(value, b"managedFields", |list| list.items(&mut manager)),
             b"spec" => value.skip().map(|spec| specs.push(position(spec))),
             _ => value.skip().map(drop),
         });
@@ -174,7 +174,7 @@ impl Parts {
 }
 
 /// Reads one field of the next object, and skips the others.
-fn field<'a>(
+fn read_one_field<'a>(
     json: &mut Skim<'a>,
     wanted: &[u8],
     mut read: impl FnMut(&mut Skim<'a>) -> Result<(), skim::Error>,

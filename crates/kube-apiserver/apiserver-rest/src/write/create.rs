@@ -13,7 +13,7 @@ use registry::{Changed, Context, Draft};
 use serde_json::Value;
 
 use super::deps::{Write, WriteDeps};
-use super::pending::keep_identity;
+use super::pending::strip_to_identity;
 use super::update::Rules;
 use super::{WriteContext, managed_fields};
 
@@ -40,7 +40,7 @@ pub(crate) async fn create(
     let mut new = super::defaulted(kind, object)?;
     super::set_type(kind, &mut new);
     super::owners::dedup_before_admission(&mut new, writer);
-    managed_fields::created(kind, writer, new.edit(Changed::Nothing));
+    managed_fields::track_create(kind, writer, new.edit(Changed::Nothing));
     create_prepared(deps, kind, writer, new).await
 }
 
@@ -51,8 +51,8 @@ pub(crate) async fn create_prepared(
     writer: &Writer<'_>,
     mut new: Draft,
 ) -> Result<Bytes, ApiError> {
-    if let Some(kept) = kind.validated_as() {
-        let ctx = super::context(&new, writer, Rules::Main, "");
+    if let Some(kept) = kind.validation_kind() {
+        let ctx = super::strategy_context(&new, writer, Rules::Main, "");
         // Validation needs a name, but the real one is generated after admission.
         let prefix = name_prefix(&new).map(str::to_owned);
         if let Some(prefix) = &prefix {
@@ -64,7 +64,7 @@ pub(crate) async fn create_prepared(
         }
         new = super::defaulted(kept, conversion::to_storage(deps.objects.converters(), kind, new.into_tree()).await?)?;
     }
-    let kind = kind.validated_as().unwrap_or(kind);
+    let kind = kind.validation_kind().unwrap_or(kind);
     write_path(deps, Write { kind, writer, subresource: "", old: None, is_abridged: false }, new).await
 }
 
@@ -76,34 +76,34 @@ async fn write_path(deps: &WriteDeps<'_>, write: Write<'_>, mut new: Draft) -> R
     deps.admission.mutate(write, &mut new).await?;
     super::owners::dedup_after_admission(&mut new, writer);
     let Some(prefix) = name_prefix(&new).map(str::to_owned) else {
-        return attempt(deps, write, &mut new, has_version).await?;
+        return try_create(deps, write, &mut new, has_version).await?;
     };
     let backup =
-        (!can_prepare_twice(kind)).then(|| serde_json::to_vec(&*new)).transpose().map_err(ApiError::internal)?;
+        (!can_retry_with_new_name(kind)).then(|| serde_json::to_vec(&*new)).transpose().map_err(ApiError::internal)?;
     for _ in 0..MAX_NAME_ATTEMPTS {
         new = with_generated_name(new, &prefix);
-        if let Ok(created) = attempt(deps, write, &mut new, has_version).await? {
+        if let Ok(created) = try_create(deps, write, &mut new, has_version).await? {
             return Ok(created);
         }
         if let Some(json) = &backup {
-            new = restored(json)?;
+            new = draft_from_json(json)?;
         }
     }
     Err(ApiError::already_exists(kind.row.group_resource(), &prefix))
 }
 
 /// Returns whether a prepared object can be retried under another name. A Job, for example, has its name in its labels.
-fn can_prepare_twice(kind: &Kind) -> bool {
+fn can_retry_with_new_name(kind: &Kind) -> bool {
     kind.is("", "pods")
 }
 
-fn restored(json: &[u8]) -> Result<Draft, ApiError> {
+fn draft_from_json(json: &[u8]) -> Result<Draft, ApiError> {
     // Only an object that is nested too deeply fails to decode.
     serde_json::from_slice::<Value>(json).map(Draft::from).map_err(|e| ApiError::bad_request(e.to_string()))
 }
 
 /// Runs the rest of the write path with one candidate name. The inner error means that the name is taken.
-async fn attempt(
+async fn try_create(
     deps: &WriteDeps<'_>,
     write: Write<'_>,
     new: &mut Draft,
@@ -111,7 +111,7 @@ async fn attempt(
 ) -> Result<Result<Bytes, ApiError>, ApiError> {
     let Write { kind, writer, .. } = write;
     let ctx = prepare(deps, write, new)?;
-    let allocated = deps.allocate(write, new).await?;
+    let allocated = deps.allocate_for_service(write, new).await?;
     let written = async {
         super::validate_draft(kind, new, None, &ctx)?.into_iter().for_each(|warning| writer.warn(warning));
         deps.admission.validate(write, new).await?;
@@ -119,7 +119,7 @@ async fn attempt(
         if has_version && !writer.dry_run {
             return Err(ApiError::bad_request("resourceVersion should not be set on objects to be created"));
         }
-        charge_and_store(deps, write, new).await
+        charge_quota_and_store(deps, write, new).await
     }
     .await;
     deps.finish(allocated, new, written.as_ref().map(Result::is_ok)).await;
@@ -152,7 +152,7 @@ fn with_generated_name(mut new: Draft, prefix: &str) -> Draft {
 fn prepare(deps: &WriteDeps<'_>, write: Write<'_>, new: &mut Draft) -> Result<Context, ApiError> {
     let Write { kind, writer, .. } = write;
     set_creation_metadata(new.edit(Changed::Metadata), writer, kind);
-    let ctx = super::context(new, writer, Rules::Main, "");
+    let ctx = super::strategy_context(new, writer, Rules::Main, "");
     deps.drop_gated(write, new);
     new.prepare_create(&*kind.strategy, &ctx).map_err(|e| validation::decode_error(&kind.row, &e))?;
     super::set_type(kind, new);
@@ -161,21 +161,21 @@ fn prepare(deps: &WriteDeps<'_>, write: Write<'_>, new: &mut Draft) -> Result<Co
 }
 
 /// Charges quota and stores the object. The inner error means that the name is taken.
-async fn charge_and_store(
+async fn charge_quota_and_store(
     deps: &WriteDeps<'_>,
     write: Write<'_>,
     new: &mut Draft,
 ) -> Result<Result<Bytes, ApiError>, ApiError> {
     let (gr, name) = (write.kind.row.group_resource(), meta::name(new));
     if write.writer.dry_run
-        && let Some(holder) = deps.objects.live(write.kind, meta::namespace(new), name).await?
+        && let Some(holder) = deps.objects.read_from_store(write.kind, meta::namespace(new), name).await?
     {
         return Ok(Err(already_exists(gr, name, &holder.value)));
     }
-    let charge = deps.admission.charge(write, new).await?;
+    let charge = deps.admission.charge_quota(write, new).await?;
     let stored = store(deps, write, new).await?;
     if stored.is_err() {
-        deps.admission.refund(charge).await;
+        deps.admission.refund_quota(charge).await;
     }
     Ok(stored.map_err(|holder| already_exists(gr, meta::name(new), &holder)))
 }
@@ -190,7 +190,7 @@ async fn store(deps: &WriteDeps<'_>, write: Write<'_>, new: &mut Draft) -> Resul
     let namespace = deps.admission.active_namespace(write, new, false).await?;
     let guard = namespace.as_ref().map(|(key, revision)| (key.as_str(), *revision));
     let encoded = deps.objects.encode(kind, new).await?;
-    keep_identity(new.edit(Changed::Anything));
+    strip_to_identity(new.edit(Changed::Anything));
     let mut swapped = deps.objects.write(kind, &encoded, Precondition { at: 0, guard }, dry_run).await?;
     if matches!(swapped, Swapped::Conflict(None)) {
         // Comparing the revision again would starve creates in a frequently updated namespace.
@@ -200,7 +200,7 @@ async fn store(deps: &WriteDeps<'_>, write: Write<'_>, new: &mut Draft) -> Resul
     Ok(match swapped {
         Swapped::Done(bytes) => Ok(bytes),
         Swapped::Conflict(holder) => {
-            *new = restored(encoded.json())?;
+            *new = draft_from_json(encoded.json())?;
             Err(holder.map(|holder| holder.value).unwrap_or_default())
         }
     })

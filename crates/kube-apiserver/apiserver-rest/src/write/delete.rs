@@ -13,7 +13,7 @@ use jiff::SignedDuration;
 use serde_json::{Value, json};
 
 use super::deps::WriteDeps;
-use super::pending::keep_identity;
+use super::pending::strip_to_identity;
 use super::{WriteContext, crd};
 
 /// Grace periods are capped at 100 years, because a larger value from a client could overflow the clock.
@@ -51,11 +51,12 @@ pub(crate) async fn delete(
 ) -> Result<Deleted, ApiError> {
     let gr = kind.row.group_resource();
     let key = deps.objects.key(namespace, name);
-    let mut lock = if options.resource_version.is_some() { None } else { Some(deps.locks.begin(&key).await) };
-    let mut current = deps.objects.initial(kind, namespace, name, writer.dry_run).await?;
+    let mut lock =
+        if options.resource_version.is_some() { None } else { Some(deps.locks.lock_if_contended(&key).await) };
+    let mut current = deps.objects.read_for_write(kind, namespace, name, writer.dry_run).await?;
     loop {
         let Some(mut old) = current else { return Err(ApiError::not_found(gr, name)) };
-        match attempt(deps, kind, writer, &mut old, options).await {
+        match try_delete(deps, kind, writer, &mut old, options).await {
             Ok((Swapped::Done(bytes), gone)) => {
                 return Ok(Deleted { bytes, uid: meta::uid(&old.value).to_owned(), gone });
             }
@@ -68,7 +69,7 @@ pub(crate) async fn delete(
     }
 }
 
-async fn attempt(
+async fn try_delete(
     deps: &WriteDeps<'_>,
     kind: &Kind,
     writer: &Writer<'_>,
@@ -85,7 +86,7 @@ async fn attempt(
     };
     deps.admission.delete(kind, writer, &old.value, &shown).await?;
     let propagation = propagation(kind, &old.value, writer, options);
-    let before = marked_parts(kind, &old.value);
+    let before = copy_deletion_fields(kind, &old.value);
     let marked = mark(kind, &before, writer, propagation, grace);
     let is_changed = marked != before;
     drop(before);
@@ -94,7 +95,7 @@ async fn attempt(
     if is_removable(kind, &marked) && !begins {
         // Kinds without graceful deletion are removed without a deletionTimestamp.
         if grace.is_some() {
-            replace_parts(&mut old.value, marked);
+            replace_top_level_fields(&mut old.value, marked);
         }
         let done = if grace.is_some() && is_changed && !writer.dry_run {
             Box::pin(mark_and_remove(deps, kind, &old.value, old.revision)).await?
@@ -102,21 +103,21 @@ async fn attempt(
             deps.objects.delete_if_unchanged(kind, &old.value, old.revision, writer.dry_run).await?
         };
         if matches!(done, Swapped::Done(_)) {
-            deps.release(kind, &old.value, writer.dry_run).await;
+            deps.release_deleted_service(kind, &old.value, writer.dry_run).await;
         }
         return Ok((done, true));
     }
     if !is_changed {
         return Ok((deps.objects.finish_noop(kind, old).await?, false));
     }
-    replace_parts(&mut old.value, marked);
+    replace_top_level_fields(&mut old.value, marked);
     let encoded = deps.objects.encode(kind, &old.value).await?;
-    keep_identity(&mut old.value);
+    strip_to_identity(&mut old.value);
     Ok((deps.objects.write(kind, &encoded, old.revision.into(), writer.dry_run).await?, false))
 }
 
-/// Copies the top-level fields that [`mark_for_deletion`] and [`is_removable`] use, without `managedFields`.
-fn marked_parts(kind: &Kind, object: &Value) -> Value {
+/// Copies the top-level fields that [`mark`] and [`is_removable`] use, without `managedFields`.
+fn copy_deletion_fields(kind: &Kind, object: &Value) -> Value {
     if kind.is("", "namespaces") || kind.is(crd::GROUP, crd::PLURAL) {
         return object::without_managed_fields(object);
     }
@@ -124,7 +125,7 @@ fn marked_parts(kind: &Kind, object: &Value) -> Value {
 }
 
 /// Replaces top-level fields of an object, keeping its `managedFields`.
-fn replace_parts(object: &mut Value, mut parts: Value) {
+fn replace_top_level_fields(object: &mut Value, mut parts: Value) {
     meta::metadata_mut(&mut parts).extend(meta::metadata_mut(object).remove_entry("managedFields"));
     if let (Value::Object(fields), Value::Object(parts)) = (object, parts) {
         fields.extend(parts);

@@ -43,8 +43,8 @@ impl<'a> WriteDeps<'a> {
         }
     }
 
-    /// Allocates the ClusterIPs and NodePorts of a Service. Pass the result to [`Self::release_unused_allocations`].
-    pub async fn allocate(&self, write: Write<'_>, new: &mut Draft) -> Result<Option<Allocated>, ApiError> {
+    /// Allocates the ClusterIPs and NodePorts of a Service. Pass the result to [`Self::finish`].
+    pub async fn allocate_for_service(&self, write: Write<'_>, new: &mut Draft) -> Result<Option<Allocated>, ApiError> {
         let Some(api) = self.services else { return Ok(None) };
         let service = new.edit(Changed::Spec);
         Box::pin(api.services().allocate(api, write.kind, write.old, service, write.writer.dry_run)).await.map(Some)
@@ -57,7 +57,7 @@ impl<'a> WriteDeps<'a> {
         }
     }
 
-    pub async fn release(&self, kind: &Kind, service: &Value, dry_run: bool) {
+    pub async fn release_deleted_service(&self, kind: &Kind, service: &Value, dry_run: bool) {
         if let Some(api) = self.services {
             Box::pin(api.services().release(api, kind, service, dry_run)).await;
         }
@@ -65,7 +65,7 @@ impl<'a> WriteDeps<'a> {
 
     /// Drops the fields whose feature gates are off.
     pub fn drop_gated(&self, write: Write<'_>, new: &mut Draft) {
-        if registry::kinds::pod_group::has_membership(new) {
+        if registry::kinds::pod_group::uses_scheduling_group(new) {
             super::drop_gated(self.generic_workload, write.kind, new.edit(Changed::Anything), write.old);
         }
     }
@@ -83,7 +83,7 @@ pub(crate) struct Write<'a> {
     pub is_abridged: bool,
 }
 
-pub(crate) type Verdict<'a, T = ()> = BoxFuture<'a, Result<T, ApiError>>;
+pub(crate) type AdmissionFuture<'a, T = ()> = BoxFuture<'a, Result<T, ApiError>>;
 
 /// The decisions of a write that depend on other objects or on the server's configuration.
 pub(crate) trait AdmissionChain: Send + Sync {
@@ -91,23 +91,23 @@ pub(crate) trait AdmissionChain: Send + Sync {
     fn authorize_create(&self, request: &Request) -> Result<(), ApiError>;
 
     /// Returns whether a webhook or policy has a rule for this status write.
-    fn has_status_rules<'a>(&'a self, kind: &'a Kind, writer: &'a Writer<'a>) -> Verdict<'a, bool>;
+    fn has_status_rules<'a>(&'a self, kind: &'a Kind, writer: &'a Writer<'a>) -> AdmissionFuture<'a, bool>;
 
-    fn mutate<'a>(&'a self, write: Write<'a>, new: &'a mut Draft) -> Verdict<'a>;
+    fn mutate<'a>(&'a self, write: Write<'a>, new: &'a mut Draft) -> AdmissionFuture<'a>;
 
     /// Records type-checking warnings in the status of a ValidatingAdmissionPolicy.
     fn type_check(&self, kind: &Kind, new: &mut Draft);
 
-    fn validate<'a>(&'a self, write: Write<'a>, new: &'a Draft) -> Verdict<'a>;
+    fn validate<'a>(&'a self, write: Write<'a>, new: &'a Draft) -> AdmissionFuture<'a>;
 
     /// Checks the permissions that depend on the changed fields, for an update that failed validation.
     fn authorize_fields(&self, write: Write<'_>, new: &Value) -> Result<(), ApiError>;
 
     /// Charges the write to the quotas of its namespace.
-    fn charge<'a>(&'a self, write: Write<'a>, new: &'a Value) -> Verdict<'a, Charge>;
+    fn charge_quota<'a>(&'a self, write: Write<'a>, new: &'a Value) -> AdmissionFuture<'a, Charge>;
 
     /// Releases the charge of a write that did not happen.
-    fn refund(&self, charge: Charge) -> BoxFuture<'_, ()>;
+    fn refund_quota(&self, charge: Charge) -> BoxFuture<'_, ()>;
 
     /// Returns the store key and revision of the namespace that accepts a new object, if the create depends on one.
     ///
@@ -117,7 +117,7 @@ pub(crate) trait AdmissionChain: Send + Sync {
         write: Write<'a>,
         new: &'a Value,
         fresh: bool,
-    ) -> Verdict<'a, Option<(String, u64)>>;
+    ) -> AdmissionFuture<'a, Option<(String, u64)>>;
 
     fn delete<'a>(
         &'a self,
@@ -125,7 +125,7 @@ pub(crate) trait AdmissionChain: Send + Sync {
         writer: &'a Writer<'a>,
         old: &'a Value,
         options: &'a Deletion,
-    ) -> Verdict<'a>;
+    ) -> AdmissionFuture<'a>;
 }
 
 /// The plugins, policies, webhooks and quotas that are configured in a cluster.
@@ -140,7 +140,7 @@ impl ConfiguredChain<'_> {
 }
 
 impl AdmissionChain for ConfiguredChain<'_> {
-    fn has_status_rules<'a>(&'a self, kind: &'a Kind, writer: &'a Writer<'a>) -> Verdict<'a, bool> {
+    fn has_status_rules<'a>(&'a self, kind: &'a Kind, writer: &'a Writer<'a>) -> AdmissionFuture<'a, bool> {
         chain::has_dynamic_rules(self.0, chain::attributes(self.0, kind, writer, Operation::Update, "status", None))
     }
 
@@ -149,7 +149,7 @@ impl AdmissionChain for ConfiguredChain<'_> {
         self.0.authorizer().authorize(&request.user, &attributes)
     }
 
-    fn mutate<'a>(&'a self, write: Write<'a>, new: &'a mut Draft) -> Verdict<'a> {
+    fn mutate<'a>(&'a self, write: Write<'a>, new: &'a mut Draft) -> AdmissionFuture<'a> {
         Box::pin(async move {
             // The chain reports its edits when it returns.
             let changed = chain::mutate(self.0, self.attributes(write), new.edit(Changed::Nothing)).await?;
@@ -164,19 +164,19 @@ impl AdmissionChain for ConfiguredChain<'_> {
         }
     }
 
-    fn validate<'a>(&'a self, write: Write<'a>, new: &'a Draft) -> Verdict<'a> {
+    fn validate<'a>(&'a self, write: Write<'a>, new: &'a Draft) -> AdmissionFuture<'a> {
         chain::validate(self.0, self.attributes(write), new)
     }
 
-    fn charge<'a>(&'a self, write: Write<'a>, new: &'a Value) -> Verdict<'a, Charge> {
-        chain::charge(self.0, self.attributes(write), new)
+    fn charge_quota<'a>(&'a self, write: Write<'a>, new: &'a Value) -> AdmissionFuture<'a, Charge> {
+        chain::charge_quota(self.0, self.attributes(write), new)
     }
 
     fn authorize_fields(&self, write: Write<'_>, new: &Value) -> Result<(), ApiError> {
         chain::authorize_claim_status(&self.attributes(write), new)
     }
 
-    fn refund(&self, charge: Charge) -> BoxFuture<'_, ()> {
+    fn refund_quota(&self, charge: Charge) -> BoxFuture<'_, ()> {
         Box::pin(charge.refund(self.0))
     }
 
@@ -185,12 +185,12 @@ impl AdmissionChain for ConfiguredChain<'_> {
         write: Write<'a>,
         new: &'a Value,
         fresh: bool,
-    ) -> Verdict<'a, Option<(String, u64)>> {
+    ) -> AdmissionFuture<'a, Option<(String, u64)>> {
         Box::pin(async move {
             if fresh {
-                self.0.caches().fresh().await?;
+                self.0.caches().wait_until_fresh().await?;
             }
-            let revision = chain::active_namespace(&self.attributes(write), new).await?;
+            let revision = chain::active_namespace_revision(&self.attributes(write), new).await?;
             let namespaces = || self.0.caches().resource(&self.0.cached("namespaces").kind);
             Ok(revision.map(|revision| (namespaces().key("", meta::namespace(new)), revision)))
         })
@@ -202,7 +202,7 @@ impl AdmissionChain for ConfiguredChain<'_> {
         writer: &'a Writer<'a>,
         old: &'a Value,
         options: &'a Deletion,
-    ) -> Verdict<'a> {
-        chain::delete(self.0, kind, writer, old, options)
+    ) -> AdmissionFuture<'a> {
+        chain::admit_delete(self.0, kind, writer, old, options)
     }
 }

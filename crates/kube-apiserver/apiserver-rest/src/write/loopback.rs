@@ -11,7 +11,7 @@ use apiserver_storage::objects;
 use futures::future::{BoxFuture, join_all};
 use serde_json::Value;
 
-use super::abridged::Abridged;
+use super::abridged::AbridgedObject;
 use super::deps::WriteDeps;
 use super::update::{self, Rules, Target};
 use super::{WriteContext, create, delete};
@@ -104,10 +104,10 @@ pub fn update_abridged<'a>(
     Box::pin(async move {
         let deps = WriteDeps::of(api, target.kind);
         // Webhooks and policies do not see the server's own writes.
-        let abridged = Abridged::cached(&deps, target.kind, target.namespace, target.name);
+        let abridged = AbridgedObject::cached(&deps, target.kind, target.namespace, target.name);
         let (abridged, mutate) =
             (abridged.filter(|_| target.rules == Rules::Status), |old: &Value| Ok(mutate(old)?.into()));
-        counted("PUT", update::update_drafted(&deps, &Writer::loopback(), target, abridged, &mutate).await)
+        counted("PUT", update::update_with_draft(&deps, &Writer::loopback(), target, abridged, &mutate).await)
     })
 }
 

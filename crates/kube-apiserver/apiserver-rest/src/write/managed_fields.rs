@@ -13,21 +13,21 @@ use apiserver_model::options::{MAX_MANAGER_LENGTH, check_manager};
 use apiserver_model::scale;
 use apiserver_model::webhook::WebhookTransport;
 use apiserver_request::request::{Request, Writer, conversions};
-use schema::apply::{self, FieldSet, Managed};
+use schema::apply::{self, FieldSet, ManagedFields};
 use schema::{Gvk, Node};
 use serde_json::{Map, Value, json};
 
 pub(crate) const APPLY: &str = "application/apply-patch+yaml";
 /// The manager of a request without a field manager or user agent.
-const UNKNOWN: &str = "unknown";
+const UNKNOWN_MANAGER: &str = "unknown";
 /// The manager of the existing fields, when an object without `managedFields` is first applied to. Unlike upstream's,
 /// its entry names no subresource, even if the apply is to one.
-const FIRST_APPLY: &str = "before-first-apply";
-const SERVER: &str = "kube-apiserver";
+const FIRST_APPLY_MANAGER: &str = "before-first-apply";
+const SERVER_MANAGER: &str = "kube-apiserver";
 const LAST_APPLIED: &str = "kubectl.kubernetes.io/last-applied-configuration";
 /// The size limit of all annotations of an object together.
 const MAX_ANNOTATIONS_BYTES: usize = 256 << 10;
-const MAX_SUBRESOURCE: usize = 256;
+const MAX_SUBRESOURCE_LENGTH: usize = 256;
 
 /// Returns the request's `fieldManager`, or else the first word of its user agent.
 pub fn manager(request: &Request) -> Cow<'_, str> {
@@ -51,22 +51,22 @@ fn user_agent_prefix(header: &str) -> String {
         }
         name.push(letter);
     }
-    if name.is_empty() { UNKNOWN.to_owned() } else { name }
+    if name.is_empty() { UNKNOWN_MANAGER.to_owned() } else { name }
 }
 
 /// Converts an object to another API version, and returns it with that version's schema.
-type InVersion<'a> = dyn Fn(&str, &Value) -> Option<(Value, Node)> + Sync + 'a;
+type VersionConverter<'a> = dyn Fn(&str, &Value) -> Option<(Value, Node)> + Sync + 'a;
 
 /// Converts without defaulting or pruning, which would look like a manager's change.
 fn in_version(kind: &Kind, request: Option<&Request>, api_version: &str, object: &Value) -> Option<(Value, Node)> {
-    let to = kind.sibling(api_version)?;
+    let to = kind.in_api_version(api_version)?;
     let mut object = match object["apiVersion"].as_str().filter(|own| *own != api_version) {
         Some(_) if to.converter.is_some() => request?.conversions.get(object, &to)?,
-        Some(own) if to.custom.is_none() => to.served(kind.sibling(own)?.to_storage(object.clone())),
+        Some(own) if to.custom.is_none() => to.served(kind.in_api_version(own)?.to_storage(object.clone())),
         _ => object.clone(),
     };
     to.row.set_type(&mut object);
-    Some((object, to.object_schema().node()?.clone()))
+    Some((object, to.object_schema().ownership_schema()?.clone()))
 }
 
 /// The inputs of field management for one write.
@@ -77,7 +77,7 @@ struct ManagedWrite<'a> {
     subresource: &'a str,
     reset: &'a FieldSet,
     node: &'a Node,
-    convert: Box<InVersion<'a>>,
+    convert: Box<VersionConverter<'a>>,
 }
 
 impl<'a> ManagedWrite<'a> {
@@ -85,12 +85,12 @@ impl<'a> ManagedWrite<'a> {
     fn new(kind: &'a Kind, writer: &Writer<'a>, subresource: &'a str) -> Option<Self> {
         let (row, request) = (&kind.row, writer.request);
         Some(Self {
-            manager: writer.request.map_or(SERVER.into(), manager),
+            manager: writer.request.map_or(SERVER_MANAGER.into(), manager),
             api_version: row.api_version(),
             now: meta::format_time(writer.now),
             subresource,
-            reset: kind.resets.at(subresource),
-            node: kind.object_schema().node()?,
+            reset: kind.resets.for_subresource(subresource),
+            node: kind.object_schema().ownership_schema()?,
             convert: Box::new(move |version, object| in_version(kind, request, version, object)),
         })
     }
@@ -109,8 +109,8 @@ impl<'a> ManagedWrite<'a> {
 }
 
 /// Makes the creator the manager of all fields of a new object.
-pub fn created(kind: &Kind, writer: &Writer<'_>, object: &mut Value) {
-    changed(kind, writer, "", &json!({}), object);
+pub fn track_create(kind: &Kind, writer: &Writer<'_>, object: &mut Value) {
+    record_changed_fields(kind, writer, "", &json!({}), object);
 }
 
 /// Gives `managedFields` to an object that is admitted but not stored, if a webhook or policy may see it.
@@ -119,7 +119,7 @@ pub(crate) async fn track_transient(
     schema: ObjectSchema<'_>,
     object: &mut Value,
 ) -> Result<(), ApiError> {
-    let Some(node) = schema.node() else { return Ok(()) };
+    let Some(node) = schema.ownership_schema() else { return Ok(()) };
     if !dynamic::has_transient_rules(call, object).await? {
         return Ok(());
     }
@@ -133,7 +133,7 @@ pub(crate) async fn track_transient(
         convert: Box::new(|_, _| None),
     };
     meta::metadata_mut(object).remove("managedFields");
-    apply::update(&json!({}), object, Managed::default(), writing.request()).write(object);
+    apply::update(&json!({}), object, ManagedFields::default(), writing.request()).write(object);
     Ok(())
 }
 
@@ -148,7 +148,7 @@ pub async fn updated(
     new: &mut Value,
 ) {
     if kind.converter.is_some() {
-        let trial = || changed(kind, writer, subresource, old, &mut new.clone());
+        let trial = || record_changed_fields(kind, writer, subresource, old, &mut new.clone());
         // A failure to track field managers does not fail the update.
         if let Err(error) = conversions::resolve(api, writer, trial).await {
             tracing::warn!(
@@ -157,10 +157,10 @@ pub async fn updated(
             );
         }
     }
-    changed(kind, writer, subresource, old, new);
+    record_changed_fields(kind, writer, subresource, old, new);
 }
 
-fn changed(kind: &Kind, writer: &Writer<'_>, subresource: &str, old: &Value, new: &mut Value) {
+fn record_changed_fields(kind: &Kind, writer: &Writer<'_>, subresource: &str, old: &Value, new: &mut Value) {
     let managed = sent_or_stored_managers(old, new, subresource);
     let metadata = meta::metadata_mut(new);
     metadata.remove("managedFields");
@@ -181,16 +181,16 @@ pub fn validate(new: &Value, old: Option<&Value>) -> ErrorList {
     for (at, entry) in new["metadata"]["managedFields"].as_array().into_iter().flatten().enumerate() {
         let path = |field: &str| Path::new("metadata.managedFields").index(at).child(field);
         check_manager(entry["manager"].as_str().unwrap_or_default(), || path("manager"), &mut errors);
-        if entry["subresource"].as_str().is_some_and(|name| name.len() > MAX_SUBRESOURCE) {
-            errors.push(Error::too_long(&path("subresource"), MAX_SUBRESOURCE));
+        if entry["subresource"].as_str().is_some_and(|name| name.len() > MAX_SUBRESOURCE_LENGTH) {
+            errors.push(Error::too_long(&path("subresource"), MAX_SUBRESOURCE_LENGTH));
         }
     }
     if errors.is_empty() || old.is_none_or(|old| validate(old, None).is_empty()) { errors } else { ErrorList::new() }
 }
 
 /// Returns the managers that the client sent, since it may change them, or else the stored ones.
-fn sent_or_stored_managers(old: &Value, new: &Value, subresource: &str) -> Managed {
-    let before = || Managed::of(old).unwrap_or_default();
+fn sent_or_stored_managers(old: &Value, new: &Value, subresource: &str) -> ManagedFields {
+    let before = || ManagedFields::of(old).unwrap_or_default();
     if !subresource.is_empty() {
         return before();
     }
@@ -201,10 +201,10 @@ fn sent_or_stored_managers(old: &Value, new: &Value, subresource: &str) -> Manag
         _ => false,
     };
     if sent.is_some_and(is_reset) {
-        return Managed::default();
+        return ManagedFields::default();
     }
     // Missing or invalid `managedFields` from a client leave the stored ones in place.
-    Managed::of(new).ok().filter(|managed| !managed.0.is_empty()).map_or_else(before, Managed::distinct)
+    ManagedFields::of(new).ok().filter(|managed| !managed.0.is_empty()).map_or_else(before, ManagedFields::distinct)
 }
 
 /// Applies a configuration to `live`, which is `None` if the object does not exist yet.
@@ -233,14 +233,14 @@ pub fn applied(
     let live = live.unwrap_or(&empty);
     let request = writing.request();
     let attempt = |force: bool| {
-        let mut managed = Managed::of(live)
+        let mut managed = ManagedFields::of(live)
             .map_err(|error| ApiError::new(500, "", format!("failed to decode managed fields: {error}")))?;
         if managed.0.is_empty() && !meta::uid(live).is_empty() {
             managed = apply::update(
                 &empty,
                 live,
                 managed,
-                apply::Request { manager: FIRST_APPLY, subresource: "", ..request },
+                apply::Request { manager: FIRST_APPLY_MANAGER, subresource: "", ..request },
             );
         }
         Ok::<_, ApiError>(apply::apply(live, config, managed, request, force))
@@ -249,7 +249,7 @@ pub fn applied(
     // A configuration applied to a Scale is not a manifest of the object.
     let migrates = &*writing.manager == "kubectl" && subresource != Sub::Scale.name();
     if let (Err(apply::ApplyError::Conflicts(conflicts)), true) = (&outcome, migrates) {
-        outcome = match conflicts_left(live, conflicts, request) {
+        outcome = match remaining_conflicts(live, conflicts, request) {
             Some(conflicts) if conflicts.is_empty() => attempt(true)?,
             Some(conflicts) => Err(apply::ApplyError::Conflicts(conflicts)),
             None => outcome,
@@ -268,7 +268,7 @@ pub fn applied(
 
 /// Returns the conflicts that remain after ignoring fields set by client-side apply, or `None` if the object was not
 /// applied that way.
-fn conflicts_left(
+fn remaining_conflicts(
     live: &Value,
     conflicts: &[apply::Conflict],
     request: apply::Request<'_>,
@@ -278,7 +278,7 @@ fn conflicts_left(
     if last["apiVersion"] != request.api_version {
         return None;
     }
-    let kept = apply::unchanged(&last, live, request.node)?;
+    let kept = apply::unchanged_fields(&last, live, request.node)?;
     Some(conflicts.iter().filter(|conflict| !kept.has(&conflict.path)).cloned().collect())
 }
 
@@ -292,7 +292,7 @@ fn update_last_applied(object: &mut Value, config: &Value) {
         annotations.remove(LAST_APPLIED);
     }
     let Some(annotations) = object["metadata"]["annotations"].as_object_mut() else { return };
-    annotations.insert(LAST_APPLIED.to_owned(), format!("{}\n", protobuf::escaped(&config.to_string())).into());
+    annotations.insert(LAST_APPLIED.to_owned(), format!("{}\n", protobuf::escape_like_go(&config.to_string())).into());
     let sizes = annotations.iter().map(|(key, value)| key.len() + value.as_str().map_or(0, str::len));
     if sizes.sum::<usize>() > MAX_ANNOTATIONS_BYTES {
         annotations.remove(LAST_APPLIED);
@@ -374,11 +374,14 @@ mod tests {
         let writer = Writer { user: &user, now, dry_run: false, request: None };
         let object = |data: &str| json!({"apiVersion": "v1", "kind": "ConfigMap", "metadata": {"name": "a", "uid": "u"}, "data": {"a": data}});
         let (live, mut changed) = (object("1"), object("2"));
-        super::changed(kind, &writer, "", &live, &mut changed);
+        super::record_changed_fields(kind, &writer, "", &live, &mut changed);
         assert_eq!(changed["metadata"]["managedFields"], Value::Null, "an update owns nothing there");
         let config = json!({"apiVersion": "v1", "kind": "ConfigMap", "metadata": {"name": "a"}, "data": {"a": "3"}});
         let refused = applied(kind, &writer, "", Some(&live), &config, false).expect_err("a conflict");
-        assert!(refused.status().message.as_deref().is_some_and(|words| words.contains(FIRST_APPLY)), "{refused}");
+        assert!(
+            refused.status().message.as_deref().is_some_and(|words| words.contains(FIRST_APPLY_MANAGER)),
+            "{refused}"
+        );
         assert!(applied(kind, &writer, "", Some(&live), &config, true).is_ok());
     }
 
@@ -396,7 +399,7 @@ mod tests {
         let check = |header: &str, expected: &str| assert_eq!(user_agent_prefix(header), expected, "{header}");
         check("kubectl/v1.36.0 (linux/amd64) kubernetes/abc", "kubectl");
         check("kubelet", "kubelet");
-        check("", UNKNOWN);
+        check("", UNKNOWN_MANAGER);
         check("a\tb/1", "ab");
         check(&"é".repeat(100), &"é".repeat(64));
     }

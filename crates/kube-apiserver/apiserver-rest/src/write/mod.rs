@@ -33,7 +33,7 @@ use serde_json::Value;
 use self::allocation::ServiceAllocator;
 use self::update::Rules;
 
-async fn unchanged_once_stored(
+async fn round_trip_if_spec_unchanged(
     objects: &Objects<'_>,
     kind: &Kind,
     new: &Value,
@@ -61,11 +61,11 @@ pub trait WriteContext: Storage + AdmissionContext {
 /// Drops the fields whose gates are off.
 pub(crate) fn drop_gated(generic_workload: bool, kind: &Kind, new: &mut Value, old: Option<&Value>) {
     if !generic_workload && kind.custom.is_none() {
-        registry::kinds::pod_group::drop_membership(new, old);
+        registry::kinds::pod_group::drop_scheduling_group(new, old);
     }
 }
 
-pub fn context(object: &Value, writer: &Writer<'_>, rules: Rules, subresource: &str) -> Context {
+pub fn strategy_context(object: &Value, writer: &Writer<'_>, rules: Rules, subresource: &str) -> Context {
     Context {
         now: writer.now,
         namespace: meta::namespace(object).to_owned(),
@@ -75,7 +75,7 @@ pub fn context(object: &Value, writer: &Writer<'_>, rules: Rules, subresource: &
 }
 
 /// The groups whose kinds contain CEL expressions or patterns, so that a small object can take seconds to compile.
-const WITH_EXPRESSIONS: [&str; 3] = [crd::GROUP, "admissionregistration.k8s.io", "resource.k8s.io"];
+const GROUPS_WITH_EXPRESSIONS: [&str; 3] = [crd::GROUP, "admissionregistration.k8s.io", "resource.k8s.io"];
 
 /// Runs the metadata's and the strategy's validation of a new or a changed object, and returns the warnings.
 pub fn validate(kind: &Kind, new: &Value, old: Option<&Value>, ctx: &Context) -> Result<Vec<String>, ApiError> {
@@ -103,10 +103,10 @@ fn set_type(kind: &Kind, new: &mut Draft) {
     }
 }
 
-type Findings = Result<(ErrorList, Vec<String>), serde_json::Error>;
+type ErrorsAndWarnings = Result<(ErrorList, Vec<String>), serde_json::Error>;
 
-fn check_strategy(kind: &Kind, check: impl FnOnce() -> Findings) -> Findings {
-    if WITH_EXPRESSIONS.contains(&&*kind.row.group) { blocking::run_blocking(check) } else { check() }
+fn check_strategy(kind: &Kind, check: impl FnOnce() -> ErrorsAndWarnings) -> ErrorsAndWarnings {
+    if GROUPS_WITH_EXPRESSIONS.contains(&&*kind.row.group) { blocking::run_blocking(check) } else { check() }
 }
 
 /// Validates the metadata, decoding what the strategy has not, and adds the strategy's findings.
@@ -115,7 +115,7 @@ fn finish_validation(
     new: &Value,
     old: Option<&Value>,
     ctx: &Context,
-    checked: Findings,
+    checked: ErrorsAndWarnings,
     [own, stored]: [Option<ObjectMeta>; 2],
 ) -> Result<Vec<String>, ApiError> {
     let (row, own, path) = (&kind.row, own.map_or_else(|| metadata(kind, new), Ok)?, Path::new("metadata"));
@@ -124,7 +124,7 @@ fn finish_validation(
         None => api::objectmeta::validate_create(&own, row.scope, row.name_rule, &path),
     };
     errors.extend(managed_fields::validate(new, old));
-    errors.extend(known_finalizers(kind, &own));
+    errors.extend(validate_finalizer_names(kind, &own));
     let (faults, mut warnings) = checked.map_err(|e| validation::decode_error(row, &e))?;
     errors.extend(faults);
     if !ctx.status {
@@ -135,7 +135,7 @@ fn finish_validation(
     require_valid(kind, new, &errors).map(|()| warnings)
 }
 
-fn known_finalizers(kind: &Kind, metadata: &ObjectMeta) -> ErrorList {
+fn validate_finalizer_names(kind: &Kind, metadata: &ObjectMeta) -> ErrorList {
     const LENIENT: [&str; 6] = [
         crd::GROUP,
         "admissionregistration.k8s.io",
@@ -163,7 +163,7 @@ pub(crate) fn spec_changed(kind: &Kind, new: &Value, old: &Value) -> bool {
     if kind.is("scheduling.k8s.io", "priorityclasses") {
         return false;
     }
-    let counts_status = kind.custom.is_some() && !kind.row.has(Sub::Status);
+    let counts_status = kind.custom.is_some() && !kind.row.has_subresource(Sub::Status);
     let counts = |name: &str| match name {
         "metadata" | "kind" | "apiVersion" => false,
         "status" => counts_status,

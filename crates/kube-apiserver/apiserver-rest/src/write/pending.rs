@@ -6,7 +6,7 @@
 use serde_json::Value;
 
 /// Frees everything but the object's identity.
-pub(crate) fn keep_identity(object: &mut Value) {
+pub(crate) fn strip_to_identity(object: &mut Value) {
     if let Some(members) = object.as_object_mut() {
         members.retain(|name, _| name == "metadata");
     }

@@ -14,9 +14,9 @@ use bytes::Bytes;
 use registry::{Changed, Context, Draft};
 use serde_json::Value;
 
-use super::abridged::Abridged;
+use super::abridged::AbridgedObject;
 use super::deps::{Write, WriteDeps};
-use super::pending::keep_identity;
+use super::pending::strip_to_identity;
 use super::{WriteContext, managed_fields};
 
 /// How a change is checked.
@@ -109,22 +109,22 @@ pub(crate) fn check_name(object: &Value, name: &str) -> Result<(), ApiError> {
 /// Updates an object. `mutate` may run several times. It and the result use the version of `target.kind`.
 ///
 /// Only its first run is given the `abridged` object.
-pub(crate) async fn update_drafted(
+pub(crate) async fn update_with_draft(
     deps: &WriteDeps<'_>,
     writer: &Writer<'_>,
     target: &Target<'_>,
-    abridged: Option<Abridged>,
+    abridged: Option<AbridgedObject>,
     mutate: DraftMutation<'_>,
 ) -> Result<Bytes, ApiError> {
     let kind = target.kind;
-    let (stored, in_request_version) = match kind.validated_as() {
+    let (stored, in_request_version) = match kind.validation_kind() {
         Some(stored_as) => (Target { kind: stored_as, ownership: Ownership::Tracked, ..*target }, Some(target)),
         None => (*target, None),
     };
     let updated =
         update_with_retries(deps, writer, &stored, abridged, &Change { mutate, in_request_version, part: None })
             .await?;
-    conversion::bytes(deps.objects.converters(), kind, &updated).await
+    conversion::convert_bytes(deps.objects.converters(), kind, &updated).await
 }
 
 /// Updates an object in its storage version. `mutate` makes the new object from the old one and may run several times.
@@ -159,7 +159,7 @@ struct Change<'a> {
 
 impl Change<'_> {
     /// Returns the new object in its storage version.
-    async fn of(
+    async fn new_stored_object(
         &self,
         deps: &WriteDeps<'_>,
         writer: &Writer<'_>,
@@ -176,7 +176,7 @@ impl Change<'_> {
             let tree = new.edit(Changed::Metadata);
             managed_fields::updated(deps.objects.converters(), kind, writer, target.subresource, &old, tree).await;
         }
-        let ctx = super::context(&old, writer, target.rules, target.subresource);
+        let ctx = super::strategy_context(&old, writer, target.rules, target.subresource);
         // Validation needs the metadata that the server sets, but preconditions need the metadata as it was sent.
         let sent = new["metadata"].clone();
         keep_metadata(&mut new, &old);
@@ -191,16 +191,16 @@ async fn update_with_retries(
     deps: &WriteDeps<'_>,
     writer: &Writer<'_>,
     target: &Target<'_>,
-    mut abridged: Option<Abridged>,
+    mut abridged: Option<AbridgedObject>,
     change: &Change<'_>,
 ) -> Result<Bytes, ApiError> {
     let Target { kind, namespace, name, .. } = *target;
     let gr = kind.row.group_resource();
     let key = deps.objects.key(namespace, name);
-    let mut lock = if target.conditional { None } else { Some(deps.locks.begin(&key).await) };
+    let mut lock = if target.conditional { None } else { Some(deps.locks.lock_if_contended(&key).await) };
     let mut current = match &mut abridged {
         Some(abridged) => Some(abridged.take_current()),
-        None => deps.objects.initial(kind, namespace, name, writer.dry_run).await?,
+        None => deps.objects.read_for_write(kind, namespace, name, writer.dry_run).await?,
     };
     loop {
         let Some(mut old) = current else { return Err(ApiError::not_found(gr, name)) };
@@ -212,7 +212,7 @@ async fn update_with_retries(
             }
             // These errors can quote the object, so retry with the whole object instead of the abridged one.
             Err(error) if abridged.is_some() && matches!(error.code(), 400 | 422) => {
-                current = abridged.as_ref().map(Abridged::whole);
+                current = abridged.as_ref().map(AbridgedObject::whole);
             }
             // The rejection may be due to a stale cache, so check it against the store.
             Err(error) if !old.live => current = deps.objects.newer(kind, namespace, name, &old, error).await?,
@@ -227,7 +227,7 @@ async fn write_path(
     writer: &Writer<'_>,
     target: &Target<'_>,
     old: &mut Current,
-    abridged: Option<&Abridged>,
+    abridged: Option<&AbridgedObject>,
     change: &Change<'_>,
 ) -> Result<Swapped, ApiError> {
     let Target { kind, subresource, rules, .. } = *target;
@@ -236,9 +236,11 @@ async fn write_path(
     let version = meta::resource_version(&new).to_owned();
     // If the client is ahead of the cache, admission must not see the outdated object.
     if !old.live && version.parse().is_ok_and(|version: u64| version > old.revision) {
-        return Box::pin(deps.objects.live(kind, target.namespace, target.name)).await.map(Swapped::Conflict);
+        return Box::pin(deps.objects.read_from_store(kind, target.namespace, target.name))
+            .await
+            .map(Swapped::Conflict);
     }
-    let ctx = super::context(&old.value, writer, rules, subresource);
+    let ctx = super::strategy_context(&old.value, writer, rules, subresource);
     // Mutating admission sees the object as it was sent. The strategy may drop a field because another is missing,
     // which a webhook could still supply.
     deps.admission.mutate(Write { is_abridged, ..target.write(writer, old) }, &mut new).await?;
@@ -249,7 +251,7 @@ async fn write_path(
     check_preconditions(kind, &new, old)?;
     prepare(deps, writer, target, old, change, &mut new, &ctx).await?;
     let allocated = match rules {
-        Rules::Main => deps.allocate(target.write(writer, old), &mut new).await?,
+        Rules::Main => deps.allocate_for_service(target.write(writer, old), &mut new).await?,
         Rules::Status | Rules::Trusted => None,
     };
     let written = async {
@@ -257,7 +259,7 @@ async fn write_path(
             return deps.admission.authorize_fields(target.write(writer, old), &new).and(Err(invalid));
         }
         deps.admission.validate(Write { is_abridged, ..target.write(writer, old) }, &new).await?;
-        charge_and_store(deps, writer, target, old, abridged, new.edit(Changed::Anything)).await
+        charge_quota_and_store(deps, writer, target, old, abridged, new.edit(Changed::Anything)).await
     }
     .await;
     deps.finish(allocated, &new, written.as_ref().map(|done| matches!(done, Swapped::Done(_)))).await;
@@ -273,7 +275,7 @@ async fn apply_change(
     change: &Change<'_>,
 ) -> Result<Draft, ApiError> {
     let kind = target.kind;
-    let mut new = change.of(deps, writer, kind, &old.value).await?;
+    let mut new = change.new_stored_object(deps, writer, kind, &old.value).await?;
     check_uid(kind, &new, meta::uid(&old.value))?;
     super::owners::dedup_before_admission(&mut new, writer);
     if target.ownership == Ownership::Changes {
@@ -302,19 +304,19 @@ async fn prepare(
         let new = new.edit(Changed::Anything);
         let mutated = std::mem::take(new);
         *new = (part.fold)(&old.value, &mutated);
-        keep(meta::metadata_mut(new), &mutated["metadata"], "managedFields");
+        restore_metadata_field(meta::metadata_mut(new), &mutated["metadata"], "managedFields");
         (part.check)(&old.value, new)?;
     }
-    let gated = GatedFields::with(kind.features, &kind.row, &old.value);
+    let gated = GatedFields::extract_from(kind.features, &kind.row, &old.value);
     if gated.pointers().next().is_some() {
-        let warnings = gated.carry_into(&old.value, new.edit(Changed::Anything));
+        let warnings = gated.copy_into_update(&old.value, new.edit(Changed::Anything));
         warnings.into_iter().for_each(|warning| writer.warn(warning));
     }
     apply_strategy(target, new, &old.value, ctx)?;
     deps.drop_gated(target.write(writer, old), new);
     // Unlike upstream, a change that the storage version cannot hold leaves `generation` unchanged.
     if target.ownership == Ownership::Tracked
-        && let Some(same) = Box::pin(super::unchanged_once_stored(&deps.objects, kind, new, &old.value)).await?
+        && let Some(same) = Box::pin(super::round_trip_if_spec_unchanged(&deps.objects, kind, new, &old.value)).await?
     {
         *new = same.into();
     }
@@ -351,23 +353,23 @@ fn validate(
     Ok(())
 }
 
-async fn charge_and_store(
+async fn charge_quota_and_store(
     deps: &WriteDeps<'_>,
     writer: &Writer<'_>,
     target: &Target<'_>,
     old: &mut Current,
-    abridged: Option<&Abridged>,
+    abridged: Option<&AbridgedObject>,
     new: &mut Value,
 ) -> Result<Swapped, ApiError> {
     let kind = target.kind;
-    let charge = deps.admission.charge(target.write(writer, old), new).await?;
+    let charge = deps.admission.charge_quota(target.write(writer, old), new).await?;
     managed_fields::restore_times_if_unchanged(&old.value, new);
     let done = match abridged {
-        Some(abridged) => finish_abridged(deps, kind, old, abridged, new).await,
-        None => finish(deps, writer, kind, old, new).await,
+        Some(abridged) => store_abridged_update(deps, kind, old, abridged, new).await,
+        None => store_update(deps, writer, kind, old, new).await,
     };
     if matches!(done, Ok(Swapped::Conflict(_))) {
-        deps.admission.refund(charge).await;
+        deps.admission.refund_quota(charge).await;
     }
     done
 }
@@ -385,7 +387,7 @@ fn apply_strategy(target: &Target<'_>, new: &mut Draft, old: &Value, ctx: &Conte
 
 /// Stores the update. A no-op is not written, unless the stored form is outdated. An update that removes the last
 /// finalizer deletes the object.
-async fn finish(
+async fn store_update(
     deps: &WriteDeps<'_>,
     writer: &Writer<'_>,
     kind: &Kind,
@@ -395,7 +397,7 @@ async fn finish(
     if removes_last_finalizer(kind, old, new) {
         let done = deps.objects.delete_if_unchanged(kind, new, old.revision, writer.dry_run).await?;
         if matches!(done, Swapped::Done(_)) {
-            deps.release(kind, new, writer.dry_run).await;
+            deps.release_deleted_service(kind, new, writer.dry_run).await;
         }
         return Ok(done);
     }
@@ -406,20 +408,20 @@ async fn finish(
     let encoded = deps.objects.encode(kind, new).await?;
     // A storage version default that this version cannot hold is added by every read, and is never stored.
     if is_same && kind.stored_as.is_some() && deps.objects.is_stored(&encoded, old.revision).await? {
-        return Ok(Swapped::Done(object::served(&old.value)));
+        return Ok(Swapped::Done(object::encode_served(&old.value)));
     }
     let encoded = if managed_fields::is_apply(writer) { encoded.require_managed_fields()? } else { encoded };
-    keep_identity(new);
+    strip_to_identity(new);
     old.value.take();
     deps.objects.write(kind, &encoded, old.revision.into(), writer.dry_run).await
 }
 
 /// Like [`store_update`], restoring the omitted parts. Rare cases return a conflict, to retry with the whole object.
-async fn finish_abridged(
+async fn store_abridged_update(
     deps: &WriteDeps<'_>,
     kind: &Kind,
     old: &mut Current,
-    abridged: &Abridged,
+    abridged: &AbridgedObject,
     new: &mut Value,
 ) -> Result<Swapped, ApiError> {
     let retry = || Swapped::Conflict(Some(abridged.whole()));
@@ -433,7 +435,7 @@ async fn finish_abridged(
     let Some(encoded) = abridged.restore(encoded.json()).and_then(|json| encoded.with_json(json)) else {
         return Ok(retry());
     };
-    keep_identity(new);
+    strip_to_identity(new);
     old.value.take();
     deps.objects.write(kind, &encoded, old.revision.into(), false).await
 }
@@ -468,7 +470,7 @@ fn check_preconditions(kind: &Kind, new: &Value, old: &Current) -> Result<(), Ap
         "" | "0" => Err(invalid(0.into(), "must be specified for an update")),
         version => match version.parse::<u64>() {
             Ok(revision) if revision == old.revision => Ok(()),
-            Ok(_) => Err(ApiError::stale(gr, name)),
+            Ok(_) => Err(ApiError::resource_version_conflict(gr, name)),
             Err(_) => Err(invalid(version.into(), "strconv.ParseUint: parsing: invalid syntax")),
         },
     }
@@ -494,16 +496,16 @@ fn keep_metadata(new: &mut Draft, old: &Value) {
     metadata.insert("resourceVersion".to_owned(), revision.into());
     for field in ["uid", "deletionTimestamp", "deletionGracePeriodSeconds"] {
         if metadata.get(field).is_none_or(Value::is_null) || field == "deletionTimestamp" && meta::is_deleting(old) {
-            keep(metadata, before, field);
+            restore_metadata_field(metadata, before, field);
         }
     }
     for field in ["creationTimestamp", "generation"] {
-        keep(metadata, before, field);
+        restore_metadata_field(metadata, before, field);
     }
     metadata.remove("selfLink");
 }
 
-fn keep(metadata: &mut serde_json::Map<String, Value>, before: &Value, field: &str) {
+fn restore_metadata_field(metadata: &mut serde_json::Map<String, Value>, before: &Value, field: &str) {
     match before.get(field) {
         Some(value) if !value.is_null() => metadata.insert(field.to_owned(), value.clone()),
         _ => metadata.remove(field),

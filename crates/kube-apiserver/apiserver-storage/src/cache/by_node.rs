@@ -52,7 +52,7 @@ impl ByNode {
 impl Cache {
     /// Returns the keys and revisions of a node's objects in a namespace (empty: all), without decoding them.
     pub fn revisions_on_node(&self, node: &str, namespace: &str) -> Vec<(Box<str>, u64)> {
-        let (prefix, state) = (Selection::within(namespace).key_prefix(), self.state.read());
+        let (prefix, state) = (Selection::in_namespace(namespace).key_prefix(), self.state.read());
         let slots = state.by_node.objects.get(node).into_iter().flatten();
         slots.filter(|slot| slot.key().starts_with(&prefix)).map(|slot| (slot.key().into(), slot.revision())).collect()
     }

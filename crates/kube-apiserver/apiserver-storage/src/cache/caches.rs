@@ -15,7 +15,7 @@ use super::custom_resources::CustomCaches;
 use super::dedicated_feed::DedicatedFeed;
 use super::feed::{Feed, MAX_WAITERS, Phase, RevisionRequest, serve_revision_requests};
 use super::namespace_fence::NamespaceFence;
-use super::resource_store::{Backend, CacheSource, Class, ResourceStore};
+use super::resource_store::{Backend, CacheSource, FeedKind, ResourceStore};
 use super::{Cache, Observer};
 use crate::store::Store;
 use crate::store::memory::MemoryStore;
@@ -53,11 +53,11 @@ impl Caches {
             ask
         };
         let mut caches = Self::empty(kinds, Backend::Etcd(Arc::new(main.clone())), revisions_of(&main));
-        for (path, class, separate) in [("leases", Class::Leases, leases), ("events", Class::Events, events)] {
+        for (path, class, separate) in [("leases", FeedKind::Leases, leases), ("events", FeedKind::Events, events)] {
             let Some(cache) = caches.get(path).cloned() else { continue };
             caches.add_dedicated(match &separate {
                 Some(store) => DedicatedFeed::new(class, cache, Feed::new(revisions_of(store)), store),
-                None => DedicatedFeed::new(class, cache, Feed::relayed_by(&caches.core), &main),
+                None => DedicatedFeed::new(class, cache, Feed::sharing_watch_of(&caches.core), &main),
             });
         }
         (Arc::new(caches), futures::future::join_all(readers).map(drop))
@@ -67,7 +67,7 @@ impl Caches {
     pub(crate) fn without_store(kinds: Vec<Arc<Kind>>) -> Self {
         let ((ask, mut asked), memory) = (mpsc::channel(MAX_WAITERS), Arc::<Mutex<MemoryStore>>::default());
         let caches = Self::empty(kinds, Backend::Memory(memory.clone()), ask);
-        caches.advance(1);
+        caches.advance_revision(1);
         tokio::spawn(async move {
             while let Some(waiter) = asked.recv().await {
                 let _ = waiter.send(Ok(memory.lock().revision()));
@@ -82,7 +82,7 @@ impl Caches {
             let cache = Arc::new(Cache::new(kind.clone()));
             by_path.insert(kind.storage_path.clone(), cache.clone());
             let resource =
-                ResourceStore::new(&kind, Class::Core, main.clone(), CacheSource::Builtin(cache), core.clone());
+                ResourceStore::new(&kind, FeedKind::Core, main.clone(), CacheSource::Builtin(cache), core.clone());
             resources.insert(kind.storage_path.clone(), Arc::new(resource));
         }
         Self {
@@ -99,7 +99,7 @@ impl Caches {
 
     fn add_dedicated(&mut self, dedicated: DedicatedFeed) {
         let (kind, backend) = (&dedicated.cache.kind, Backend::Etcd(Arc::new(dedicated.store.clone())));
-        let namespaces = self.get("namespaces").filter(|_| !dedicated.feed.is_relayed());
+        let namespaces = self.get("namespaces").filter(|_| !dedicated.feed.shares_watch());
         let namespaces = namespaces.map(|cache| {
             NamespaceFence::new(dedicated.store.clone(), &kind.storage_path, cache.clone(), self.core.clone())
         });
@@ -110,7 +110,7 @@ impl Caches {
             CacheSource::Builtin(dedicated.cache.clone()),
             dedicated.feed.clone(),
         );
-        self.resources.insert(kind.storage_path.clone(), Arc::new(resource.with_namespaces(namespaces)));
+        self.resources.insert(kind.storage_path.clone(), Arc::new(resource.with_namespace_fence(namespaces)));
         self.dedicated_feeds.push(dedicated);
     }
 
@@ -118,29 +118,29 @@ impl Caches {
     pub fn resource(&self, kind: &Kind) -> Arc<ResourceStore> {
         self.resources.get(&kind.storage_path).filter(|_| kind.custom.is_none()).cloned().unwrap_or_else(|| {
             let cache = CacheSource::Custom(self.custom_caches.clone());
-            Arc::new(ResourceStore::new(kind, Class::Core, self.main.clone(), cache, self.core.clone()))
+            Arc::new(ResourceStore::new(kind, FeedKind::Core, self.main.clone(), cache, self.core.clone()))
         })
     }
 
-    fn dedicated(&self, cache: &Cache) -> Option<&DedicatedFeed> {
+    fn dedicated_feed_of(&self, cache: &Cache) -> Option<&DedicatedFeed> {
         self.dedicated_feeds.iter().find(|dedicated| std::ptr::eq(&*dedicated.cache, cache))
     }
 
     pub(super) fn core_caches(&self) -> Vec<Arc<Cache>> {
-        self.all().filter(|cache| self.dedicated(cache).is_none()).collect()
+        self.all().filter(|cache| self.dedicated_feed_of(cache).is_none()).collect()
     }
 
     pub fn get(&self, storage_path: &str) -> Option<&Arc<Cache>> {
         self.by_path.get(storage_path)
     }
 
-    pub fn custom(&self, storage_path: &str) -> Option<Arc<Cache>> {
+    pub fn custom_resource_cache(&self, storage_path: &str) -> Option<Arc<Cache>> {
         self.custom_caches.get(storage_path)
     }
 
     /// Sets the cached custom resources, keeping the caches of unchanged kinds. `on_replace` runs atomically with
     /// the replacement.
-    pub async fn serve(
+    pub async fn set_custom_kinds(
         &self,
         kinds: Vec<Arc<Kind>>,
         store: &Store,
@@ -154,14 +154,14 @@ impl Caches {
     }
 
     /// Returns the core cache for a key that lacks the store's prefix and slash, and the key within that cache.
-    pub(super) fn route<'a>(&self, key: &'a str) -> Option<(Arc<Cache>, &'a str)> {
+    pub(super) fn cache_for_key<'a>(&self, key: &'a str) -> Option<(Arc<Cache>, &'a str)> {
         let (first, rest) = key.split_once('/')?;
         if let Some(cache) = self.by_path.get(first) {
-            return self.dedicated(cache).is_none().then(|| (cache.clone(), rest));
+            return self.dedicated_feed_of(cache).is_none().then(|| (cache.clone(), rest));
         }
         let (second, rest) = rest.split_once('/')?;
         let path = &key[..first.len() + 1 + second.len()];
-        self.by_path.get(path).cloned().or_else(|| self.custom(path)).map(|cache| (cache, rest))
+        self.by_path.get(path).cloned().or_else(|| self.custom_resource_cache(path)).map(|cache| (cache, rest))
     }
 
     /// Returns the revision up to which every change of a core object has been applied.
@@ -181,7 +181,7 @@ impl Caches {
 
     /// Returns the revision of this server's last write of a core object.
     pub fn last_written(&self) -> u64 {
-        self.core_caches().iter().map(|cache| cache.written()).max().unwrap_or(0)
+        self.core_caches().iter().map(|cache| cache.last_written_revision()).max().unwrap_or(0)
     }
 
     pub fn is_loaded(&self) -> bool {
@@ -210,14 +210,17 @@ impl Caches {
     /// Waits until a cache has this server's own writes to its resource, so that clients can read their writes. Returns
     /// at once if none is pending.
     pub async fn wait_for_own_writes(&self, cache: &Cache) -> Result<(), ApiError> {
-        let dedicated = self.dedicated(cache);
+        let dedicated = self.dedicated_feed_of(cache);
         if dedicated.is_some() {
             self.resource(&cache.kind).ready().await?;
         }
-        dedicated.map_or(&self.core, |dedicated| &dedicated.feed).reach(cache.written()).await
+        dedicated
+            .map_or(&self.core, |dedicated| &dedicated.feed)
+            .wait_for_committed(cache.last_written_revision())
+            .await
     }
 
-    pub(super) fn advance(&self, revision: u64) {
+    pub(super) fn advance_revision(&self, revision: u64) {
         self.is_blocked.store(false, Ordering::Release);
         self.core.advance(revision);
         if self.core.phase() == Phase::Loading {
@@ -232,10 +235,10 @@ impl Caches {
 
     /// Waits until everything committed to the main store before this call is in the caches. Leases and Events are left
     /// out while they load or stall; to read those, use [`ResourceStore::feed`].
-    pub async fn fresh(&self) -> Result<u64, ApiError> {
-        let revision = self.core.fresh().await?;
+    pub async fn wait_until_fresh(&self) -> Result<u64, ApiError> {
+        let revision = self.core.wait_until_fresh().await?;
         for DedicatedFeed { feed, .. } in &self.dedicated_feeds {
-            if feed.is_relayed() && feed.phase() == Phase::Following {
+            if feed.shares_watch() && feed.phase() == Phase::Following {
                 drop(feed.reach_soon(revision).await);
             }
         }
@@ -243,16 +246,16 @@ impl Caches {
     }
 
     /// Reads the main store's revision.
-    pub async fn latest(&self) -> Result<u64, ApiError> {
+    pub async fn store_revision(&self) -> Result<u64, ApiError> {
         self.core.latest().await
     }
 
     /// Calls [`Feed::wait_for_committed`] on the core feed.
-    pub async fn reach(&self, revision: u64) -> Result<(), ApiError> {
-        self.core.reach(revision).await
+    pub async fn wait_for_committed(&self, revision: u64) -> Result<(), ApiError> {
+        self.core.wait_for_committed(revision).await
     }
 
-    /// Calls [`Feed::wait_unless_stalled`] on the core feed.
+    /// Calls [`Feed::reach_soon`] on the core feed.
     pub async fn reach_soon(&self, revision: u64) -> Result<(), ApiError> {
         self.core.reach_soon(revision).await
     }
@@ -275,7 +278,7 @@ mod tests {
     #[tokio::test]
     async fn pod_deletions_and_all_secret_writes_count_as_revocations() {
         let catalog = Catalog::builtin();
-        let caches = caches_of(catalog.stored().collect()).await;
+        let caches = caches_of(catalog.stored_kinds().collect()).await;
         assert!(REVOKING_RESOURCES.iter().chain(&REVOKING_ON_DELETE).all(|path| caches.get(path).is_some()));
         let [pods, secrets] = ["pods", "secrets"].map(|plural| catalog.find("", "v1", plural).expect("built in"));
         caches.resource(secrets).record_write(1, false);
@@ -302,10 +305,10 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn events_have_their_own_readiness_and_revision() {
         let catalog = Catalog::builtin();
-        let caches = caches_of(catalog.stored().collect()).await;
+        let caches = caches_of(catalog.stored_kinds().collect()).await;
         let kind = catalog.find("events.k8s.io", "v1", "events").expect("built in");
         let (events, cache) = (caches.resource(kind), caches.get("events").expect("a cache"));
-        caches.advance(100);
+        caches.advance_revision(100);
         assert!(caches.is_loaded());
         assert_eq!(events.ready().await.expect_err("an empty list would be wrong").code(), 429);
         assert_eq!(caches.wait_for_own_writes(cache).await.expect_err("also for admission").code(), 429);
@@ -323,21 +326,21 @@ mod tests {
         let caches = caches_of(Vec::new()).await;
         let is_given_up =
             async || tokio::time::timeout(MAX_STALL, caches.core.wait_for_stall(FRESH_TIMEOUT)).await.is_ok();
-        caches.advance(4);
+        caches.advance_revision(4);
         caches.core.wait_for(9).await.expect_err("a client may name any revision");
-        let slowly = async { caches.advance(5) };
-        tokio::join!(biased; caches.reach(9), slowly).0.expect_err("too slow, but moving");
+        let slowly = async { caches.advance_revision(5) };
+        tokio::join!(biased; caches.wait_for_committed(9), slowly).0.expect_err("too slow, but moving");
         assert!(!is_given_up().await);
 
-        caches.reach(9).await.expect_err("in vain");
+        caches.wait_for_committed(9).await.expect_err("in vain");
         assert!(caches.reach_soon(9).now_or_never().is_some_and(|reached| reached.is_err()));
         assert!(is_given_up().await && caches.check_not_stalled().is_ok());
         tokio::time::advance(MAX_STALL).await;
         assert!(caches.check_not_stalled().is_err());
-        caches.advance(6);
+        caches.advance_revision(6);
         assert!(caches.check_not_stalled().is_ok() && !is_given_up().await);
 
-        caches.reach(9).await.expect_err("in vain");
+        caches.wait_for_committed(9).await.expect_err("in vain");
         caches.clear_stall();
         assert!(!is_given_up().await && caches.check_not_stalled().is_ok());
     }
@@ -349,13 +352,13 @@ mod tests {
         let [namespaces, pods] = kinds.clone();
         let caches = caches_of(kinds.into()).await;
         let cache = |kind: &Kind| caches.get(&kind.storage_path).expect("a cache").clone();
-        caches.advance(4);
+        caches.advance_revision(4);
         caches.resource(&namespaces).record_write(5, false);
         caches.wait_for_own_writes(&cache(&pods)).await.expect("no pod was written");
         let namespaces = cache(&namespaces);
         let mut waiting = std::pin::pin!(caches.wait_for_own_writes(&namespaces));
         assert!(futures::poll!(waiting.as_mut()).is_pending());
-        caches.advance(5);
+        caches.advance_revision(5);
         waiting.await.expect("the write has arrived");
     }
 }

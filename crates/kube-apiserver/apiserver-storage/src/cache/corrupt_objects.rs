@@ -11,11 +11,11 @@ use apiserver_model::object::EventType;
 use super::ring::Ring;
 use super::slot::{self, Slot, SlotPacker};
 use super::{Cache, Entry, Selection, State};
-use crate::store::Stored;
+use crate::store::StoredValue;
 
 /// The objects of one resource, as they were listed from the store.
 #[derive(Default)]
-pub struct Contents {
+pub struct ListedObjects {
     pub(super) slots: Vec<Slot>,
     pub(super) corrupt: BTreeSet<String>,
     packer: SlotPacker,
@@ -23,13 +23,13 @@ pub struct Contents {
     total: usize,
 }
 
-impl From<Vec<Arc<Entry>>> for Contents {
+impl From<Vec<Arc<Entry>>> for ListedObjects {
     fn from(entries: Vec<Arc<Entry>>) -> Self {
         Self { slots: entries.into_iter().map(Slot::Decoded).collect(), ..Self::default() }
     }
 }
 
-impl Contents {
+impl ListedObjects {
     /// Creates an empty page of a resource with `total` objects.
     pub(super) fn page_of(total: usize) -> Self {
         Self { total, ..Self::default() }
@@ -40,7 +40,7 @@ impl Contents {
         self.corrupt.append(&mut other.corrupt);
     }
 
-    pub(super) fn add(&mut self, kind: &Kind, key: &str, stored: &Stored) {
+    pub(super) fn add(&mut self, kind: &Kind, key: &str, stored: &StoredValue) {
         match Entry::decode(kind, EventType::Added, key, &stored.value, stored.revision) {
             Ok((entry, _)) => {
                 let entry = Arc::new(entry);
@@ -88,7 +88,7 @@ impl Cache {
         loop {
             let state = self.state.read();
             if let Some(key) = state.corrupt.iter().find(|key| concerns(key)) {
-                return Err(self.kind.unreadable(key));
+                return Err(self.kind.unreadable_error(key));
             }
             let epoch = state.epoch;
             drop(state);
@@ -107,6 +107,6 @@ impl Cache {
     /// Like [`Cache::in_namespace`], but fails if an object is unreadable. For callers that would allow more without
     /// it.
     pub fn in_namespace_checked(&self, namespace: &str) -> Result<Vec<Arc<Entry>>, ApiError> {
-        self.read_checked(|key| Selection::within(namespace).may_select(key), || self.in_namespace(namespace))
+        self.read_checked(|key| Selection::in_namespace(namespace).may_select(key), || self.in_namespace(namespace))
     }
 }

@@ -82,7 +82,7 @@ impl CustomCaches {
         for (kind, read) in &replacement.kinds {
             let old = before.get(&kind.storage_path);
             let same = old.filter(|cache| Arc::ptr_eq(&cache.kind, kind));
-            match same.or_else(|| read.as_ref().filter(|read| old.is_some_and(|old| read.catch_up(old)))) {
+            match same.or_else(|| read.as_ref().filter(|read| old.is_some_and(|old| read.copy_changes_from(old)))) {
                 Some(cache) => drop(after.insert(kind.storage_path.clone(), cache.clone())),
                 None => loads.push(load(kind, &loader)),
             }
@@ -112,6 +112,6 @@ impl CustomCaches {
 async fn load(kind: &Arc<Kind>, loader: &Loader<'_>) -> Result<Arc<Cache>, Error> {
     let cache = Arc::new(Cache::new(kind.clone()));
     let (contents, revision) = loader.read(kind, 0).await?;
-    cache.install(contents, revision);
+    cache.replace_contents(contents, revision);
     Ok(cache)
 }

@@ -13,18 +13,18 @@ use super::feed::{Feed, Phase};
 use super::loader::Loader;
 use super::reconnect::{Backoff, IdleTimeout};
 use super::relay::Relay;
-use super::resource_store::Class;
+use super::resource_store::FeedKind;
 use super::{Cache, Observer, RawChange};
 use crate::store::lease_location::{self, Location};
-use crate::store::lease_users::{self, LeaseUser};
-use crate::store::{Change, Changes, Error, Store, WatchEnd};
+use crate::store::lease_users::{self, LeaseStoreUser};
+use crate::store::{Change, ChangeStream, Error, Store, WatchEnd};
 
 /// How often a separate store's revision is awaited. That detects a stalled watch, and keeps an idle feed ahead of
 /// compaction.
 const FRESHNESS_CHECK_INTERVAL: Duration = Duration::from_secs(10);
 
 pub(super) struct DedicatedFeed {
-    pub class: Class,
+    pub class: FeedKind,
     pub cache: Arc<Cache>,
     pub feed: Arc<Feed>,
     pub store: Store,
@@ -34,24 +34,24 @@ pub(super) struct DedicatedFeed {
     /// The etcd key of the marker that records which store holds the Leases.
     marker: Option<String>,
     /// Set for Leases in a separate store.
-    user: Option<LeaseUser>,
+    user: Option<LeaseStoreUser>,
 }
 
 impl DedicatedFeed {
-    pub fn new(class: Class, cache: Arc<Cache>, feed: Feed, store: &Store) -> Self {
+    pub fn new(class: FeedKind, cache: Arc<Cache>, feed: Feed, store: &Store) -> Self {
         Self {
             prefix: format!("{}/{}/", store.prefix(), cache.kind.storage_path),
-            marker: (class == Class::Leases).then(|| lease_location::key(store.prefix())),
-            user: (class == Class::Leases && !feed.is_relayed()).then(LeaseUser::new),
+            marker: (class == FeedKind::Leases).then(|| lease_location::key(store.prefix())),
+            user: (class == FeedKind::Leases && !feed.shares_watch()).then(LeaseStoreUser::new),
             class,
             cache,
             feed: Arc::new(feed),
-            store: store.for_feed(),
+            store: store.clone_for_feed(),
             relay: Relay::default(),
         }
     }
 
-    pub fn owns(&self, key: &str) -> bool {
+    pub fn owns_key(&self, key: &str) -> bool {
         key.starts_with(&self.prefix) || self.marker.as_deref() == Some(key)
     }
 
@@ -76,11 +76,11 @@ impl DedicatedFeed {
             } else {
                 // The watch of a separate store is never resumed. The store may have been emptied or restored
                 // meanwhile, and its revision does not show that once it has passed the old one.
-                needs_relist = !self.feed.is_relayed();
+                needs_relist = !self.feed.shares_watch();
                 tokio::select! {
-                    Err(end) = Box::pin(self.follow(observer, &mut backoff, &mut idle_timeout)) => Err(end),
-                    never = self.check_freshness(), if !self.feed.is_relayed() => match never {},
-                    () = Box::pin(self.detect_other_copy(main)) => Err(WatchEnd::Behind),
+                    Err(end) = Box::pin(self.follow_changes(observer, &mut backoff, &mut idle_timeout)) => Err(end),
+                    never = self.check_freshness(), if !self.feed.shares_watch() => match never {},
+                    () = Box::pin(self.detect_lease_store_copy(main)) => Err(WatchEnd::Behind),
                 }
             };
             match result {
@@ -104,13 +104,13 @@ impl DedicatedFeed {
         loop {
             tokio::time::sleep(FRESHNESS_CHECK_INTERVAL).await;
             if self.store.is_healthy() {
-                drop(self.feed.fresh().await);
+                drop(self.feed.wait_until_fresh().await);
             }
         }
     }
 
     /// Writes heartbeats, and returns if an earlier server uses another copy of the Lease store.
-    async fn detect_other_copy(&self, main: &Store) {
+    async fn detect_lease_store_copy(&self, main: &Store) {
         let Some(user) = &self.user else { return std::future::pending().await };
         loop {
             tokio::time::sleep(lease_users::PERIOD).await;
@@ -130,15 +130,15 @@ impl DedicatedFeed {
 
     /// Lists the resource into the cache, unless this store must not serve it.
     async fn load(&self, main: &Store, core: &Feed) -> Result<(), Error> {
-        if self.feed.is_relayed() {
+        if self.feed.shares_watch() {
             self.relay.attach().await;
         } else {
             self.store.forget_ttl_lease().await;
         }
         // The list includes all earlier writes, and a store that was reset would not reach their revisions.
         self.cache.written.store(0, Ordering::Release);
-        let (loader, fence, revision) = if self.class == Class::Leases {
-            match lease_location::verify(main, (!self.feed.is_relayed()).then_some(&self.store)).await? {
+        let (loader, fence, revision) = if self.class == FeedKind::Leases {
+            match lease_location::verify(main, (!self.feed.shares_watch()).then_some(&self.store)).await? {
                 Location::Verified { .. } if self.is_other_copy_in_use(main).await? => {
                     self.mark_unavailable(lease_users::OTHER_COPY);
                     return Ok(());
@@ -153,7 +153,7 @@ impl DedicatedFeed {
             (Loader::low_priority(&self.store, core), 0, 0)
         };
         let (contents, revision) = loader.read(&self.cache.kind, revision).await?;
-        self.cache.install(contents, revision);
+        self.cache.replace_contents(contents, revision);
         self.feed.restart_at(revision, fence);
         Ok(())
     }
@@ -167,7 +167,7 @@ impl DedicatedFeed {
     }
 
     /// Starts the watch of a separate store after a load.
-    async fn open_watch(&self) -> Result<Changes, WatchEnd> {
+    async fn open_watch(&self) -> Result<ChangeStream, WatchEnd> {
         if self.store.revision().await.map_err(WatchEnd::Failed)? < self.feed.revision() {
             // The store was emptied or restored.
             return Err(WatchEnd::Behind);
@@ -175,14 +175,14 @@ impl DedicatedFeed {
         self.store.watch(self.feed.revision() + 1).await.map_err(WatchEnd::Failed)
     }
 
-    async fn follow(
+    async fn follow_changes(
         &self,
         observer: &OnceLock<Observer>,
         backoff: &mut Backoff,
         idle_timeout: &mut IdleTimeout,
     ) -> Result<Infallible, WatchEnd> {
         let Self { feed, store, .. } = self;
-        let mut watch = if feed.is_relayed() { None } else { Some(self.open_watch().await?) };
+        let mut watch = if feed.shares_watch() { None } else { Some(self.open_watch().await?) };
         let mut stalled = pin!(feed.wait_for_stall(idle_timeout.for_start_revision(feed.revision())));
         let mut decryptable = pin!(stream::repeat(()).then(|()| store.next_decryptable()));
         loop {
@@ -193,12 +193,12 @@ impl DedicatedFeed {
                     feed.advance(reached);
                     backoff.reset();
                 }
-                () = feed.progress_wanted.notified(), if !feed.is_relayed() => {
+                () = feed.progress_wanted.notified(), if !feed.shares_watch() => {
                     if let Some(watch) = &mut watch {
                         store.request_progress(watch, feed.revision()).await?;
                     }
                 }
-                () = &mut stalled, if !feed.is_relayed() => return Err(WatchEnd::Silent),
+                () = &mut stalled, if !feed.shares_watch() => return Err(WatchEnd::Silent),
                 Some(key) = decryptable.next() => {
                     if key.strip_prefix(&self.prefix).is_some_and(|name| self.cache.is_unreadable(name)) {
                         // Forget all undecryptable keys. The relist records those that still fail to decrypt.
@@ -211,7 +211,7 @@ impl DedicatedFeed {
         }
     }
 
-    async fn next(&self, watch: Option<&mut Changes>) -> Result<(Vec<Change>, u64), WatchEnd> {
+    async fn next(&self, watch: Option<&mut ChangeStream>) -> Result<(Vec<Change>, u64), WatchEnd> {
         match watch {
             Some(watch) => watch.next().await,
             None => self.relay.next().await,
@@ -221,7 +221,7 @@ impl DedicatedFeed {
     /// Fails only with [`WatchEnd::Behind`], because a relay cannot repeat a batch.
     async fn apply(&self, mut batch: Vec<Change>, observer: Option<&Observer>) -> Result<(), WatchEnd> {
         let applied = self.feed.revision();
-        batch.retain(|change| change.revision() > applied && self.owns(change.key()));
+        batch.retain(|change| change.revision() > applied && self.owns_key(change.key()));
         // Moving Leases to another store changes the marker, then deletes them here. Watchers must not see that.
         if batch.iter().any(|change| self.marker.as_deref() == Some(change.key())) {
             return Err(WatchEnd::Behind);

@@ -38,13 +38,13 @@ impl Drop for Reservation {
 
 /// An object's protobuf or YAML encoding, cached if the budget allows.
 #[derive(Debug, Default)]
-pub(super) struct Message {
+pub(super) struct CachedEncoding {
     kept: OnceLock<Box<(Bytes, Reservation)>>,
     /// The length of the message, once it has been encoded. A protobuf list starts with its total length.
     length: AtomicU32,
 }
 
-impl Message {
+impl CachedEncoding {
     pub fn get(&self, make: impl FnOnce() -> Vec<u8>) -> Bytes {
         if let Some(kept) = self.kept.get() {
             return kept.0.clone();
@@ -67,15 +67,15 @@ impl Message {
 
 /// A value cached for the first resource row that requests it. A changed CRD gets new rows, which do not match it.
 #[derive(Debug)]
-pub(super) struct PerRow<T>(OnceLock<Box<(Weak<Resource>, T)>>);
+pub(super) struct PerResourceCache<T>(OnceLock<Box<(Weak<Resource>, T)>>);
 
-impl<T> Default for PerRow<T> {
+impl<T> Default for PerResourceCache<T> {
     fn default() -> Self {
         Self(OnceLock::new())
     }
 }
 
-impl<T> PerRow<T> {
+impl<T> PerResourceCache<T> {
     pub fn get(&self, row: &Arc<Resource>) -> Option<&T> {
         let (of, form) = &**self.0.get()?;
         (of.as_ptr() == Arc::as_ptr(row)).then_some(form)
@@ -95,19 +95,19 @@ mod tests {
         // Other tests use some of the budget too.
         let large = || vec![7; BUDGET.load(Ordering::Relaxed) / 3 * 2];
         let never = || unreachable!("it was made before");
-        let messages: [Message; 2] = Default::default();
+        let messages: [CachedEncoding; 2] = Default::default();
         messages.iter().for_each(|message| drop(message.get(large)));
         assert_eq!(messages[0].get(never).len(), messages[1].length(never));
         assert!(messages[1].kept.get().is_none());
         drop(messages);
-        let later = Message::default();
+        let later = CachedEncoding::default();
         assert!(later.get(large) == later.get(never), "what has gone makes room");
     }
 
     #[test]
     fn a_cached_encoding_belongs_to_one_row() {
         let row = api::table::Table::builtin().rows()[0].clone();
-        let (changed, form) = (Arc::new((*row).clone()), PerRow::default());
+        let (changed, form) = (Arc::new((*row).clone()), PerResourceCache::default());
         form.set_if_empty(&row, 1);
         form.set_if_empty(&changed, 2);
         assert_eq!((form.get(&row), form.get(&changed)), (Some(&1), None));

@@ -7,7 +7,7 @@ use std::borrow::Cow;
 use std::ops::Range;
 use std::sync::{Arc, OnceLock};
 
-use api::table::Line;
+use api::table::EncodedCells;
 use api::table::Resource;
 use apiserver_model::catalog::Kind;
 use apiserver_model::http::wire;
@@ -17,12 +17,12 @@ use schema::Node;
 use serde_json::Value;
 
 use self::strings::Strings;
-use super::encodings::{Message, PerRow, Reservation};
+use super::encodings::{CachedEncoding, PerResourceCache, Reservation};
 use super::outline;
 
 type Text = Box<str>;
 
-const PARSED: &str = "an entry's body was parsed when the entry was made";
+const PARSE_EXPECTATION: &str = "an entry's body was parsed when the entry was made";
 
 #[derive(Debug)]
 pub struct Entry {
@@ -44,10 +44,10 @@ pub struct Entry {
 #[derive(Debug, Default)]
 struct Encodings {
     small: OnceLock<Arc<SmallEncodings>>,
-    message: Message,
-    partial_message: Message,
-    yaml: Message,
-    converted: PerRow<(Arc<Entry>, Reservation)>,
+    message: CachedEncoding,
+    partial_message: CachedEncoding,
+    yaml: CachedEncoding,
+    converted: PerResourceCache<(Arc<Entry>, Reservation)>,
 }
 
 /// The forms that are kept even while the body is compressed.
@@ -55,7 +55,7 @@ struct Encodings {
 struct SmallEncodings {
     /// The position of the metadata in the body.
     metadata: OnceLock<Range<usize>>,
-    line: PerRow<Line>,
+    line: PerResourceCache<EncodedCells>,
 }
 
 impl Entry {
@@ -67,17 +67,21 @@ impl Entry {
         stored: &[u8],
         revision: u64,
     ) -> Result<(Self, Bytes), serde_json::Error> {
-        let parsed = if kind.custom.is_some() { serde_json::from_slice(stored)? } else { outline::read(stored)? };
+        let parsed = if kind.custom.is_some() {
+            serde_json::from_slice(stored)?
+        } else {
+            outline::decode_without_lists(stored)?
+        };
         let refreshed = kind.apply_current_schema(&parsed);
         let reencoded = refreshed.as_ref().map(object::encode);
-        let (frame, body) = object::frame(event_type, reencoded.as_deref().unwrap_or(stored), revision);
+        let (frame, body) = object::watch_frame(event_type, reencoded.as_deref().unwrap_or(stored), revision);
         let is_outdated = refreshed.is_some();
         Ok((Self { is_outdated, ..Self::new(kind, key, revision, body, &refreshed.unwrap_or(parsed)) }, frame))
     }
 
     /// Rebuilds an entry of a built-in kind from its body.
     pub(super) fn from_body(kind: &Kind, key: &str, revision: u64, body: Bytes) -> Self {
-        let parsed = outline::read(&body).expect(PARSED);
+        let parsed = outline::decode_without_lists(&body).expect(PARSE_EXPECTATION);
         Self::new(kind, key, revision, body, &parsed)
     }
 
@@ -144,7 +148,7 @@ impl Entry {
     /// Makes an entry from `value`, the object in the API version of `row`, whose selectable fields may differ.
     pub(crate) fn cache_converted(&self, row: &Arc<Resource>, value: &Value) -> Arc<Self> {
         let fields = row.selectable.iter().map(|(_, field)| field.read(value).into_boxed_str()).collect();
-        let entry = Arc::new(Self { fields, ..self.with_body(object::served(value)) });
+        let entry = Arc::new(Self { fields, ..self.with_body(object::encode_served(value)) });
         if let Some(share) = Reservation::take(entry.body.len() + size_of::<Self>()) {
             self.encodings.converted.set_if_empty(row, (entry.clone(), share));
         }
@@ -160,11 +164,11 @@ impl Entry {
     }
 
     /// Returns the object's cells in a Table response.
-    pub fn line(&self, row: &Arc<Resource>) -> Cow<'_, Line> {
+    pub fn table_row(&self, row: &Arc<Resource>) -> Cow<'_, EncodedCells> {
         if let Some(line) = self.small_encodings().line.get(row) {
             return Cow::Borrowed(line);
         }
-        let line = row.line(&self.value());
+        let line = row.table_line(&self.value());
         // Cache only rows smaller than the object. A CRD's printer columns can repeat the whole object many times.
         if line.size() < self.body.len() {
             self.small_encodings().line.set_if_empty(row, line.clone());
@@ -173,20 +177,20 @@ impl Entry {
     }
 
     /// Returns the object as the protobuf message that the schema `node` describes.
-    pub fn message(&self, node: &Node) -> Bytes {
-        self.encodings.message.get(|| protobuf::encode(&self.body, node).expect(PARSED))
+    pub fn protobuf_message(&self, node: &Node) -> Bytes {
+        self.encodings.message.get(|| protobuf::encode(&self.body, node).expect(PARSE_EXPECTATION))
     }
 
     pub fn message_length(&self, node: &Node) -> usize {
-        self.encodings.message.length(|| protobuf::encode(&self.body, node).expect(PARSED))
+        self.encodings.message.length(|| protobuf::encode(&self.body, node).expect(PARSE_EXPECTATION))
     }
 
     /// Returns the object's `PartialObjectMetadata` as a protobuf message.
-    pub fn partial_message(&self) -> Bytes {
+    pub fn metadata_message(&self) -> Bytes {
         self.encodings.partial_message.get(|| wire::partial_object_metadata(&self.metadata()))
     }
 
-    pub fn partial_message_length(&self) -> usize {
+    pub fn metadata_message_length(&self) -> usize {
         self.encodings.partial_message.length(|| wire::partial_object_metadata(&self.metadata()))
     }
 
@@ -197,17 +201,17 @@ impl Entry {
 
     /// Returns the `metadata` part of the body.
     pub fn metadata(&self) -> Bytes {
-        self.body.slice(self.small_encodings().metadata.get_or_init(|| object::metadata(&self.body)).clone())
+        self.body.slice(self.small_encodings().metadata.get_or_init(|| object::metadata_range(&self.body)).clone())
     }
 
     /// Decodes the object. The result is not cached.
     pub fn value(&self) -> Value {
-        serde_json::from_str(std::str::from_utf8(&self.body).expect(PARSED)).expect(PARSED)
+        serde_json::from_str(std::str::from_utf8(&self.body).expect(PARSE_EXPECTATION)).expect(PARSE_EXPECTATION)
     }
 
     /// Decodes the object without its lists, which is much faster.
     pub fn outline(&self) -> Value {
-        outline::read(&self.body).expect(PARSED)
+        outline::decode_without_lists(&self.body).expect(PARSE_EXPECTATION)
     }
 
     pub fn typed<T: serde::de::DeserializeOwned>(&self) -> Result<T, serde_json::Error> {
@@ -246,13 +250,13 @@ impl Event {
 
     pub fn deleted(previous: Arc<Entry>, revision: u64) -> Self {
         let body = object::at_revision(&previous.body, revision);
-        let frame = object::reframe(EventType::Deleted, &body);
+        let frame = object::frame_from_served(EventType::Deleted, &body);
         let entry = Arc::new(Entry { revision, ..previous.with_body(object::unframe(EventType::Deleted, &frame)) });
         Self::new(EventType::Deleted, entry, Some(previous), revision, frame)
     }
 
     /// Returns the number of bytes that this event keeps in memory.
-    pub fn weight(&self) -> usize {
+    pub fn retained_bytes(&self) -> usize {
         self.frame.len() + self.previous.as_ref().map_or(0, |p| p.body.len())
     }
 }
@@ -260,6 +264,6 @@ impl Event {
 /// Encodes an object as a frame of a protobuf watch.
 pub fn message_frame(event_type: EventType, entry: &Entry, kind: &Kind, node: &Node) -> Bytes {
     let row = &kind.row;
-    let object = protobuf::wrap(&row.api_version(), &row.kind, &entry.message(node));
+    let object = protobuf::wrap_in_envelope(&row.api_version(), &row.kind, &entry.protobuf_message(node));
     protobuf::watch_frame(event_type.name(), &object).into()
 }

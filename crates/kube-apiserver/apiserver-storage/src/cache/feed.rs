@@ -60,11 +60,11 @@ impl Feed {
         }
     }
 
-    pub(super) fn relayed_by(source: &Arc<Self>) -> Self {
+    pub(super) fn sharing_watch_of(source: &Arc<Self>) -> Self {
         Self { source: Some(source.clone()), ..Self::new(source.revisions.clone()) }
     }
 
-    pub(super) fn is_relayed(&self) -> bool {
+    pub(super) fn shares_watch(&self) -> bool {
         self.source.is_some()
     }
 
@@ -86,7 +86,7 @@ impl Feed {
         self.phase.subscribe().wait_for(|phase| *phase != Phase::Loading).await.map_or(Phase::Loading, |phase| *phase)
     }
 
-    pub(super) fn fence(&self) -> u64 {
+    pub(super) fn lease_marker_revision(&self) -> u64 {
         self.fence.load(Ordering::Acquire)
     }
 
@@ -145,9 +145,9 @@ impl Feed {
     }
 
     /// Waits until everything committed before this call is in the caches, and returns the store's revision.
-    pub async fn fresh(&self) -> Result<u64, ApiError> {
+    pub async fn wait_until_fresh(&self) -> Result<u64, ApiError> {
         let revision = self.latest().await?;
-        self.reach(revision).await.map(|()| revision)
+        self.wait_for_committed(revision).await.map(|()| revision)
     }
 
     /// Reads the store's revision. Concurrent callers share one read.
@@ -161,7 +161,7 @@ impl Feed {
     }
 
     /// Like [`Feed::wait_for`], for a revision that the store is known to have. A timeout marks the feed as stalled.
-    pub async fn reach(&self, revision: u64) -> Result<(), ApiError> {
+    pub async fn wait_for_committed(&self, revision: u64) -> Result<(), ApiError> {
         let before = self.revision();
         if before >= revision {
             return Ok(());
@@ -178,7 +178,7 @@ impl Feed {
         if self.revision() < revision && self.stalled_since().is_some() {
             return Err(ApiError::too_large_resource_version(revision, self.revision()));
         }
-        self.reach(revision).await
+        self.wait_for_committed(revision).await
     }
 
     /// Waits until the caches have reached a revision. Fails with 504 after three seconds.

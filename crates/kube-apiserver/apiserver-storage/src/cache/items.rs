@@ -18,13 +18,13 @@ const MAX_LARGE_INLINE: usize = 10;
 
 /// One version of a cached object, which stays compressed if it is.
 #[derive(Clone)]
-pub struct Handle {
+pub struct CachedObjectRef {
     slot: Slot,
     /// The kind, which is needed to unpack the object. It is set only if the object is compressed.
     packed_kind: Option<Arc<Kind>>,
 }
 
-impl Handle {
+impl CachedObjectRef {
     pub(super) fn new(kind: &Arc<Kind>, slot: Slot) -> Self {
         Self { packed_kind: matches!(slot, Slot::Packed(_)).then(|| kind.clone()), slot }
     }
@@ -47,7 +47,7 @@ impl Handle {
     }
 }
 
-impl From<Arc<Entry>> for Handle {
+impl From<Arc<Entry>> for CachedObjectRef {
     fn from(entry: Arc<Entry>) -> Self {
         Self { slot: Slot::Decoded(entry), packed_kind: None }
     }
@@ -75,7 +75,7 @@ impl Items {
     }
 
     /// Returns the sum of `measure` over the remaining objects, without consuming them.
-    pub fn total(&self, measure: impl Fn(&Entry) -> usize) -> usize {
+    pub fn sum_by(&self, measure: impl Fn(&Entry) -> usize) -> usize {
         let sizes = self.slots.as_slice().iter().map(|slot| match slot {
             Slot::Decoded(entry) => measure(entry),
             Slot::Packed(_) => measure(&self.unpack(slot)),

@@ -50,7 +50,7 @@ fn no_uncompressed_copy_outlives_a_tick() {
         (EventType::Deleted, object::at_revision(&served(3, 100_000), 4)),
         (EventType::Added, served(5, 100_000)),
     ];
-    assert!(frames == expected.map(|(event_type, body)| object::reframe(event_type, &body)));
+    assert!(frames == expected.map(|(event_type, body)| object::frame_from_served(event_type, &body)));
 }
 
 #[test]
@@ -58,8 +58,8 @@ fn a_watch_of_one_secret_resumes_after_large_ones_were_evicted() {
     let cache = cache();
     (0..1000).for_each(|n| write(&cache, &format!("a/{n}"), Some(4)));
     (0..120).for_each(|_| write(&cache, "b/release", Some(100_000)));
-    assert!(cache.state.read().ring.floor() > 1001);
-    let resumes = |namespace| Watcher::open(&cache, Start::After(1000), &Selection::within(namespace)).is_ok();
+    assert!(cache.state.read().ring.floor_revision() > 1001);
+    let resumes = |namespace| Watcher::open(&cache, Start::After(1000), &Selection::in_namespace(namespace)).is_ok();
     assert_eq!(["a", "b"].map(resumes), [true, false]);
 }
 

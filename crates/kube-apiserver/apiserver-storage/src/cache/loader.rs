@@ -7,9 +7,9 @@ use apiserver_model::catalog::Kind;
 use tokio::sync::Semaphore;
 use tokio::task::JoinSet;
 
-use super::corrupt_objects::Contents;
+use super::corrupt_objects::ListedObjects;
 use super::feed::Feed;
-use crate::store::{Error, Store, Stored};
+use crate::store::{Error, Store, StoredValue};
 
 const CONCURRENT_RESOURCES: usize = 4;
 /// Each decoder holds one page.
@@ -48,7 +48,7 @@ impl<'a> Loader<'a> {
     }
 
     /// Reads all objects of a kind at `revision`, or at the newest one if that is 0. Also returns the revision.
-    pub async fn read(&self, kind: &Arc<Kind>, mut revision: u64) -> Result<(Contents, u64), Error> {
+    pub async fn read(&self, kind: &Arc<Kind>, mut revision: u64) -> Result<(ListedObjects, u64), Error> {
         let _permit = self.resources.acquire().await;
         let prefix = format!("{}/{}/", self.store.prefix(), kind.storage_path);
         let (mut next, mut limit, mut decoding) = (Some(prefix.clone()), MIN_PAGE, JoinSet::new());
@@ -69,7 +69,7 @@ impl<'a> Loader<'a> {
                 let _ = tokio::time::timeout(LOW_PRIORITY_PAUSE, other.wait_loaded()).await;
             }
         }
-        let (mut pages, mut contents) = (decoding.join_all().await, Contents::default());
+        let (mut pages, mut contents) = (decoding.join_all().await, ListedObjects::default());
         // The index is built in linear time from sorted keys.
         pages.sort_unstable_by_key(|(position, _)| *position);
         pages.into_iter().for_each(|(_, page)| contents.append(page));
@@ -77,8 +77,8 @@ impl<'a> Loader<'a> {
     }
 }
 
-async fn decode(kind: Arc<Kind>, prefix_length: usize, page: Vec<Stored>, total: usize) -> Contents {
-    let mut contents = Contents::page_of(total);
+async fn decode(kind: Arc<Kind>, prefix_length: usize, page: Vec<StoredValue>, total: usize) -> ListedObjects {
+    let mut contents = ListedObjects::page_of(total);
     for (index, stored) in page.into_iter().enumerate() {
         if index % YIELD_INTERVAL == 0 {
             tokio::task::yield_now().await;

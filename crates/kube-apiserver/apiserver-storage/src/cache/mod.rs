@@ -40,7 +40,7 @@ use parking_lot::{Mutex, RwLock};
 use tokio::sync::watch;
 
 use self::by_node::ByNode;
-use self::corrupt_objects::Contents;
+use self::corrupt_objects::ListedObjects;
 use self::ring::Ring;
 use self::slot::{Slot, SlotPacker};
 use self::watch_notifier::WatchNotifier;
@@ -49,7 +49,7 @@ use crate::store::Change;
 pub use self::caches::Caches;
 pub use self::entry::{Entry, Event, message_frame};
 pub use self::feed::Feed;
-pub use self::items::{Handle, Items};
+pub use self::items::{CachedObjectRef, Items};
 pub use self::pages::Snapshot;
 pub use self::resource_store::ResourceStore;
 pub use self::selection::Selection;
@@ -132,7 +132,7 @@ impl Cache {
         state.objects.is_empty() && state.corrupt.is_empty()
     }
 
-    pub(super) fn written(&self) -> u64 {
+    pub(super) fn last_written_revision(&self) -> u64 {
         self.written.load(Ordering::Acquire)
     }
 
@@ -159,27 +159,27 @@ impl Cache {
     }
 
     /// Like [`Self::all`], without unpacking any object.
-    pub fn handles(&self) -> Vec<Handle> {
-        self.state.read().objects.iter().map(|slot| Handle::new(&self.kind, slot.clone())).collect()
+    pub fn handles(&self) -> Vec<CachedObjectRef> {
+        self.state.read().objects.iter().map(|slot| CachedObjectRef::new(&self.kind, slot.clone())).collect()
     }
 
     /// Returns the objects written or deleted after `revision`, or `None` if the ring does not reach back that far.
     pub fn changed_since(&self, revision: u64) -> Option<Vec<Arc<Entry>>> {
         let ring = &self.state.read().ring;
         let events = ring.after(revision).map(|record| record.clone().into_event(&self.kind));
-        (revision >= ring.floor()).then(|| events.map(|event| event.entry.clone()).collect())
+        (revision >= ring.floor_revision()).then(|| events.map(|event| event.entry.clone()).collect())
     }
 
     /// Returns all objects in a namespace, or in all namespaces if `namespace` is empty.
     pub fn in_namespace(&self, namespace: &str) -> Vec<Arc<Entry>> {
-        self.snapshot(&Selection::within(namespace), None, 0).items.into_vec()
+        self.snapshot(&Selection::in_namespace(namespace), None, 0).items.into_vec()
     }
 
     /// Returns at most `limit` (0: all) selected objects, in key order, starting after the key `after`.
     pub fn snapshot(&self, selection: &Selection, after: Option<&str>, limit: usize) -> Snapshot {
         let state = self.state.read();
         let revision = state.revision;
-        pages::read(&self.kind, state, selection, after, limit, revision)
+        pages::read_page(&self.kind, state, selection, after, limit, revision)
     }
 
     /// Like [`Self::snapshot`], at a past revision. Returns `None` if the ring no longer reaches back to it.
@@ -191,8 +191,8 @@ impl Cache {
         revision: u64,
     ) -> Option<Snapshot> {
         let state = self.state.read();
-        let is_kept = revision >= state.ring.floor();
-        is_kept.then(|| pages::read(&self.kind, state, selection, after, limit, revision))
+        let is_kept = revision >= state.ring.floor_revision();
+        is_kept.then(|| pages::read_page(&self.kind, state, selection, after, limit, revision))
     }
 
     /// Waits until the ring no longer reaches back to `revision`, checking once per `period`. Until then, a list at
@@ -200,7 +200,7 @@ impl Cache {
     pub async fn until_evicted(self: Arc<Self>, revision: u64, period: Duration) {
         loop {
             tokio::time::sleep(period).await;
-            if self.is_retired() || self.state.read().ring.floor() > revision {
+            if self.is_retired() || self.state.read().ring.floor_revision() > revision {
                 return;
             }
         }
@@ -209,12 +209,12 @@ impl Cache {
     /// Evicts the large events that the ring keeps beyond its byte limit.
     pub fn enforce_byte_limit(&self) {
         let state = &mut *self.state.write();
-        state.ring.enforce_byte_limit(state.ring_scale(&self.kind));
+        state.ring.enforce_byte_limit(state.objects_for_ring_size(&self.kind));
     }
 
     /// Replaces the contents with a snapshot taken at `revision`. Open watches expire.
-    pub fn install(&self, contents: impl Into<Contents>, revision: u64) {
-        let (Contents { slots, corrupt, .. }, mut state) = (contents.into(), self.state.write());
+    pub fn replace_contents(&self, contents: impl Into<ListedObjects>, revision: u64) {
+        let (ListedObjects { slots, corrupt, .. }, mut state) = (contents.into(), self.state.write());
         state.by_node = ByNode::new(&self.kind.row);
         for slot in &slots {
             state.by_node.insert(slot);
@@ -229,7 +229,7 @@ impl Cache {
 
     /// Applies the changes that another cache of the same objects has seen since this one was listed. Returns false if
     /// its ring has lost some of them, or has an object that differs from the stored one.
-    pub(super) fn catch_up(&self, other: &Self) -> bool {
+    pub(super) fn copy_changes_from(&self, other: &Self) -> bool {
         let (revision, other) = (self.revision(), other.state.read());
         let change = |event: Arc<Event>| {
             let is_put = event.event_type != EventType::Deleted;
@@ -239,7 +239,7 @@ impl Cache {
         };
         let changes: Option<Vec<RawChange>> =
             other.ring.after(revision).map(|record| change(record.clone().into_event(&self.kind))).collect();
-        changes.filter(|_| other.ring.floor() <= revision).map(|changes| self.apply(changes)).is_some()
+        changes.filter(|_| other.ring.floor_revision() <= revision).map(|changes| self.apply(changes)).is_some()
     }
 
     /// Applies changes from the store in order. All changes of one revision become visible together.
@@ -257,7 +257,7 @@ impl Cache {
             if state.epoch != epoch {
                 events.clear();
             } else if let Some(event) = event {
-                events.push((state.ring.end() - 1, event));
+                events.push((state.ring.next_sequence() - 1, event));
             }
         }
         let are_all_lost = state.epoch != began;
@@ -294,13 +294,13 @@ impl RawChange {
 
 impl State {
     /// Returns the number of objects that the ring is sized for. Events are numerous, and rarely listed in full.
-    fn ring_scale(&self, kind: &Kind) -> usize {
+    fn objects_for_ring_size(&self, kind: &Kind) -> usize {
         if slot::is_events(kind) { self.objects.len() / 8 } else { self.objects.len() }
     }
 
     /// Adds an applied change to the ring. For a deletion, `object` is the last version.
     fn record(&mut self, kind: &Kind, event: Event, object: Slot, previous: Option<Slot>) -> Arc<Event> {
-        let (event, objects) = (Arc::new(event), self.ring_scale(kind));
+        let (event, objects) = (Arc::new(event), self.objects_for_ring_size(kind));
         self.revision = event.revision;
         if slot::is_events(kind) || object.is_large() || previous.as_ref().is_some_and(Slot::is_large) {
             self.ring.push_packed(event.clone(), object, previous, objects);
@@ -356,7 +356,7 @@ impl State {
             if slot::is_events(kind) { self.packer.pack(kind, &entry) } else { slot::pack_large(kind, &entry) };
         let object = packed.unwrap_or_else(|| Slot::Decoded(entry.clone()));
         self.put(object.clone());
-        self.sweep(kind);
+        self.compress_next_objects(kind);
         let event =
             Event::new(event_type, entry, previous.as_ref().map(|slot| slot.entry(kind)), change.revision, frame);
         Some(self.record(kind, event, object, previous))

@@ -33,7 +33,7 @@ impl NamespaceFence {
     /// Translates a namespace's key and revision in the main store into a condition for the separate one.
     /// Returns `None` if the namespace is no longer active.
     pub async fn condition(&self, (key, admitted_at): (&str, u64)) -> Result<Option<(&str, u64)>, ApiError> {
-        self.core.reach(admitted_at).await?;
+        self.core.wait_for_committed(admitted_at).await?;
         // Load the fence revision before reading the namespace, so that the namespace is at least as new as the fence.
         let revision = self.revision.load(Ordering::Acquire);
         let namespace = self.namespaces.find(key.rsplit('/').next().unwrap_or_default())?;
@@ -44,14 +44,14 @@ impl NamespaceFence {
     /// Reads the key again after a condition has failed.
     pub async fn refresh(&self) -> Result<(), ApiError> {
         let (stored, _) = self.store.get(&self.key).await?;
-        self.core.fresh().await?;
+        self.core.wait_until_fresh().await?;
         self.revision.store(stored.map_or(0, |stored| stored.revision), Ordering::Release);
         Ok(())
     }
 
     /// If the namespace is terminating, makes its unfinished creates fail on all servers.
-    pub async fn close(&self, namespace: &str) -> Result<(), ApiError> {
-        let revision = self.core.fresh().await?;
+    pub async fn abort_pending_creates(&self, namespace: &str) -> Result<(), ApiError> {
+        let revision = self.core.wait_until_fresh().await?;
         if let Some(namespace) = self.namespaces.find(namespace)?
             && namespace.revision > self.closed_through.load(Ordering::Acquire)
             && meta::is_deleting(&namespace.outline())

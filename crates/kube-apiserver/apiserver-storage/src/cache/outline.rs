@@ -9,7 +9,7 @@ use serde_json::{Map, Value};
 const SCANNED_BYTES: std::ops::Range<usize> = 1500..65_536;
 
 /// Decodes an object with null in place of every list. Fails for the same input as a full decode.
-pub fn read(json: &[u8]) -> Result<Value, serde_json::Error> {
+pub fn decode_without_lists(json: &[u8]) -> Result<Value, serde_json::Error> {
     // Validating UTF-8 once is faster than doing so for each string.
     let json = std::str::from_utf8(json).map_err(serde_json::Error::custom)?;
     if SCANNED_BYTES.contains(&json.len())
@@ -25,13 +25,13 @@ struct Outline<const KEPT: bool>(Value);
 
 impl<'de, const KEPT: bool> Deserialize<'de> for Outline<KEPT> {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        deserializer.deserialize_any(Reader::<KEPT>).map(Self)
+        deserializer.deserialize_any(ListSkippingVisitor::<KEPT>).map(Self)
     }
 }
 
-struct Reader<const KEPT: bool>;
+struct ListSkippingVisitor<const KEPT: bool>;
 
-impl<'de, const KEPT: bool> Visitor<'de> for Reader<KEPT> {
+impl<'de, const KEPT: bool> Visitor<'de> for ListSkippingVisitor<KEPT> {
     type Value = Value;
 
     fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -90,15 +90,16 @@ mod tests {
 
     #[test]
     fn lists_are_checked_and_left_out() {
-        let outline = read(br#"{"a": {"b": "c", "d": -1, "e": true, "f": [{"g": 1}]}}"#).expect("JSON");
+        let outline = decode_without_lists(br#"{"a": {"b": "c", "d": -1, "e": true, "f": [{"g": 1}]}}"#).expect("JSON");
         assert_eq!(outline, json!({"a": {"b": "c", "d": -1, "e": true, "f": null}}));
-        assert!(read(b"{\"a\": [\"\xff\"]}").is_err());
-        assert!(read(("[".repeat(200) + &"]".repeat(200)).as_bytes()).is_err());
+        assert!(decode_without_lists(b"{\"a\": [\"\xff\"]}").is_err());
+        assert!(decode_without_lists(("[".repeat(200) + &"]".repeat(200)).as_bytes()).is_err());
     }
 
     #[test]
     fn large_objects_are_checked_as_strictly() {
-        let outline = |item: &str| read(format!(r#"{{"a":1,"b":["{:2000}",{item}]}}"#, "").as_bytes()).ok();
+        let outline =
+            |item: &str| decode_without_lists(format!(r#"{{"a":1,"b":["{:2000}",{item}]}}"#, "").as_bytes()).ok();
         for valid in ["{}", "1.5", " 1", r#""\ud83d\ude00""#] {
             assert_eq!(outline(valid), Some(json!({"a": 1, "b": null})), "{valid}");
         }

@@ -31,7 +31,7 @@ type Keys<'a> = (Bound<&'a str>, Bound<&'a str>);
 
 /// Returns the selected objects at a revision that the ring still covers: in key order after `after`, and at most
 /// `limit` (0: all). Long selectors and decoding run without the lock, because a blocked writer stalls all caches.
-pub(super) fn read(
+pub(super) fn read_page(
     kind: &Arc<Kind>,
     state: RwLockReadGuard<'_, State>,
     selection: &Selection,
@@ -67,7 +67,7 @@ pub(super) fn read(
     drop(state);
     if needs_decoding {
         let is_slow = selection.is_long || slots.len() > MAX_DECODED_INLINE;
-        let work = || select(kind, &slots, selection, wanted);
+        let work = || filter_by_decoding(kind, &slots, selection, wanted);
         slots = if is_slow { blocking::run_blocking(work) } else { work() };
     }
     let next_after = (slots.len() > limit).then(|| slots[limit - 1].key().to_owned());
@@ -76,7 +76,7 @@ pub(super) fn read(
 }
 
 /// Returns up to `limit` candidates that match once they are decoded. Only the first ones stay decoded.
-fn select(kind: &Kind, candidates: &[Slot], selection: &Selection, limit: usize) -> Vec<Slot> {
+fn filter_by_decoding(kind: &Kind, candidates: &[Slot], selection: &Selection, limit: usize) -> Vec<Slot> {
     let found = candidates.iter().filter_map(|slot| Some((slot, slot.entry_if(kind, |it| selection.matches(it))?)));
     let numbered = found.take(limit).enumerate();
     numbered.map(|(n, (slot, entry))| if n < MAX_UNPACKED { Slot::Decoded(entry) } else { slot.clone() }).collect()

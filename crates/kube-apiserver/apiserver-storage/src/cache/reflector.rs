@@ -12,18 +12,18 @@ use tokio::task::JoinSet;
 use super::loader::Loader;
 use super::reconnect::{BACKOFF_MAX, Backoff, IdleTimeout};
 use super::{Caches, RawChange, retention};
-use crate::store::{Change, Changes, Error, Store, WatchEnd};
+use crate::store::{Change, ChangeStream, Error, Store, WatchEnd};
 
 impl Caches {
     /// Runs all feeds until it is dropped. `store` is the main store.
-    pub async fn feed(self: Arc<Self>, store: Store) {
+    pub async fn run_feeds(self: Arc<Self>, store: Store) {
         let mut tasks = JoinSet::new();
         for index in 0..self.dedicated_feeds.len() {
             let (caches, main) = (self.clone(), store.clone());
             tasks.spawn(async move { caches.dedicated_feeds[index].run(&main, &caches.core, &caches.observer).await });
         }
         tasks.spawn(retention::run(self.clone()));
-        tasks.spawn(async move { Box::pin(self.feed_core(&store)).await });
+        tasks.spawn(async move { Box::pin(self.run_core_feed(&store)).await });
         if let Some(Err(error)) = tasks.join_next().await
             && error.is_panic()
         {
@@ -31,7 +31,7 @@ impl Caches {
         }
     }
 
-    async fn feed_core(&self, store: &Store) -> Infallible {
+    async fn run_core_feed(&self, store: &Store) -> Infallible {
         let mut backoff = Backoff::default();
         let (mut reload, mut idle_timeout) = (true, IdleTimeout::default());
         loop {
@@ -90,9 +90,9 @@ impl Caches {
         let reads = Vec::from_iter(caches.iter().map(|cache| loader.read(&cache.kind, revision)));
         let found = try_join_all(reads).await?;
         for (cache, (contents, _)) in caches.iter().zip(found) {
-            cache.install(contents, revision);
+            cache.replace_contents(contents, revision);
         }
-        self.advance(revision);
+        self.advance_revision(revision);
         Ok(())
     }
 
@@ -105,17 +105,17 @@ impl Caches {
         let mut stalled = pin!(self.core.wait_for_stall(idle_timeout.for_start_revision(self.revision())));
         let mut decryptable = pin!(stream::repeat(()).then(|()| store.next_decryptable()));
         loop {
-            match self.step(store, &mut changes, &prefix, stalled.as_mut(), decryptable.as_mut()).await {
+            match self.handle_next_event(store, &mut changes, &prefix, stalled.as_mut(), decryptable.as_mut()).await {
                 Ok(()) => backoff.reset(),
                 Err(end) => return end,
             }
         }
     }
 
-    async fn step(
+    async fn handle_next_event(
         &self,
         store: &Store,
-        changes: &mut Changes,
+        changes: &mut ChangeStream,
         prefix: &str,
         stalled: impl Future,
         mut decryptable: Pin<&mut impl Stream<Item = String>>,
@@ -125,12 +125,12 @@ impl Caches {
                 let (mut batch, reached) = next?;
                 for dedicated in &self.dedicated_feeds {
                     // If the feed has a separate store, its relay is detached and drops what the main store still has.
-                    let changes = batch.extract_if(.., |change| dedicated.owns(change.key())).collect();
+                    let changes = batch.extract_if(.., |change| dedicated.owns_key(change.key())).collect();
                     dedicated.relay.send(changes, reached, &dedicated.feed);
                 }
                 store.decode_changes(&mut batch).await.map_err(WatchEnd::Failed)?;
                 self.apply_all(prefix, batch);
-                self.advance(reached);
+                self.advance_revision(reached);
                 Ok(())
             }
             () = self.core.progress_wanted.notified() => store.request_progress(changes, self.revision()).await,
@@ -144,7 +144,7 @@ impl Caches {
     /// Relists the kind of a key that can be decrypted again, if its cache still lacks the object.
     async fn recover(&self, store: &Store, prefix: &str, key: &str) -> Result<(), Error> {
         let route = |key: &str| {
-            let (cache, name) = self.route(key.strip_prefix(prefix)?)?;
+            let (cache, name) = self.cache_for_key(key.strip_prefix(prefix)?)?;
             cache.is_unreadable(name).then_some(cache)
         };
         // The relist records the key again if it still fails.
@@ -153,7 +153,7 @@ impl Caches {
             tracing::info!(key, "object in etcd can be decrypted again; relisting its kind");
             let read = Loader::new(store).read(&cache.kind, 0).await;
             let (contents, revision) = read.inspect_err(|_| store.retry_undecryptable(key))?;
-            cache.install(contents, revision);
+            cache.replace_contents(contents, revision);
         }
         store.forget_undecryptable(|other| route(other).is_none());
         Ok(())
@@ -163,7 +163,7 @@ impl Caches {
     fn apply_all(&self, prefix: &str, batch: Vec<Change>) {
         let mut run: Option<(Arc<super::Cache>, Vec<RawChange>)> = None;
         for change in batch {
-            let Some((cache, key)) = change.key().strip_prefix(prefix).and_then(|key| self.route(key)) else {
+            let Some((cache, key)) = change.key().strip_prefix(prefix).and_then(|key| self.cache_for_key(key)) else {
                 continue;
             };
             let raw = RawChange::new(key.to_owned(), change);

@@ -19,7 +19,7 @@ pub(super) struct Relay {
 
 #[derive(Default)]
 struct Queue {
-    receiver: Receiver,
+    receiver: ReceiverState,
     changes: Vec<Change>,
     bytes: usize,
     /// The revision that the receiver reaches by applying `changes`.
@@ -28,7 +28,7 @@ struct Queue {
 
 /// `reset` and an overflow lead to `Detached`, and `attach` to `Busy`. `next` and `send` alternate `Idle` and `Busy`.
 #[derive(Clone, Copy, Default, PartialEq, Eq)]
-enum Receiver {
+enum ReceiverState {
     /// The sender has not chosen the start of its watch yet.
     #[default]
     Unstarted,
@@ -42,31 +42,31 @@ enum Receiver {
 impl Relay {
     /// Reports that the watch will start over, from a revision that the store has already reached.
     pub fn reset(&self) {
-        *self.queue.lock() = Queue { receiver: Receiver::Detached, ..Queue::default() };
+        *self.queue.lock() = Queue { receiver: ReceiverState::Detached, ..Queue::default() };
         self.changed.notify_one();
     }
 
     /// Starts to queue changes. The queue gets every change after any revision that is read from the store later.
     pub async fn attach(&self) {
-        while self.queue.lock().receiver == Receiver::Unstarted {
+        while self.queue.lock().receiver == ReceiverState::Unstarted {
             self.changed.notified().await;
         }
-        *self.queue.lock() = Queue { receiver: Receiver::Busy, ..Queue::default() };
+        *self.queue.lock() = Queue { receiver: ReceiverState::Busy, ..Queue::default() };
     }
 
     /// Hands over the receiver's part of a watch response, which may be empty.
     pub fn send(&self, changes: Vec<Change>, reached: u64, feed: &Feed) {
         let mut queue = self.queue.lock();
         match queue.receiver {
-            Receiver::Unstarted | Receiver::Detached => return,
+            ReceiverState::Unstarted | ReceiverState::Detached => return,
             // Only other resources changed, so advance the revision here instead of waking the receiver.
-            Receiver::Idle if changes.is_empty() => return feed.advance(reached),
-            _ if queue.bytes > MAX_BYTES => *queue = Queue { receiver: Receiver::Detached, ..Queue::default() },
+            ReceiverState::Idle if changes.is_empty() => return feed.advance(reached),
+            _ if queue.bytes > MAX_BYTES => *queue = Queue { receiver: ReceiverState::Detached, ..Queue::default() },
             _ => {
                 queue.bytes += changes.iter().map(size).sum::<usize>();
                 queue.changes.extend(changes);
                 queue.reached = queue.reached.max(Some(reached));
-                queue.receiver = Receiver::Busy;
+                queue.receiver = ReceiverState::Busy;
             }
         }
         drop(queue);
@@ -79,14 +79,14 @@ impl Relay {
         loop {
             {
                 let mut queue = self.queue.lock();
-                if matches!(queue.receiver, Receiver::Unstarted | Receiver::Detached) {
+                if matches!(queue.receiver, ReceiverState::Unstarted | ReceiverState::Detached) {
                     return Err(WatchEnd::Behind);
                 }
                 if let Some(reached) = queue.reached.take() {
                     queue.bytes = 0;
                     return Ok((std::mem::take(&mut queue.changes), reached));
                 }
-                queue.receiver = Receiver::Idle;
+                queue.receiver = ReceiverState::Idle;
             }
             self.changed.notified().await;
         }
@@ -103,7 +103,7 @@ mod tests {
     use futures::FutureExt as _;
 
     use super::*;
-    use crate::store::Stored;
+    use crate::store::StoredValue;
 
     fn attached() -> (Relay, Feed) {
         let relay = Relay::default();
@@ -114,7 +114,7 @@ mod tests {
     }
 
     fn put(revision: u64, bytes: usize) -> Vec<Change> {
-        vec![Change::Put(Stored { key: "a".into(), value: vec![0; bytes], revision, is_stale: false })]
+        vec![Change::Put(StoredValue { key: "a".into(), value: vec![0; bytes], revision, is_stale: false })]
     }
 
     #[test]

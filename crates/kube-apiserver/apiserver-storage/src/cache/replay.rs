@@ -13,7 +13,7 @@ use tokio::sync::Mutex;
 use super::loader::YIELD_INTERVAL;
 use super::{Cache, Entry, Event};
 use crate::store::past::{Past, PastChange};
-use crate::store::{Store, Stored, WatchEnd};
+use crate::store::{Store, StoredValue, WatchEnd};
 
 const FIRST_STEP: u64 = 2048;
 /// How many revisions before a load a watch may resume. 5,000 nodes renew that many Leases in about nine minutes.
@@ -24,7 +24,7 @@ const STEP_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// Serializes the replays of one resource, so that concurrent watches share them.
 #[derive(Default)]
-pub(super) struct Replay(Mutex<Budget>);
+pub(super) struct HistoryReplay(Mutex<Budget>);
 
 #[derive(Default)]
 struct Budget {
@@ -33,13 +33,13 @@ struct Budget {
     bytes: usize,
 }
 
-impl Replay {
+impl HistoryReplay {
     /// Tries to make the history reach back to `revision`. It never extends to before `earliest`.
-    pub async fn extend(&self, cache: &Cache, store: &Store, prefix: &str, revision: u64, earliest: u64) {
+    pub async fn extend_history(&self, cache: &Cache, store: &Store, prefix: &str, revision: u64, earliest: u64) {
         let step = || {
             let state = cache.state.read();
-            let through = state.ring.known_since();
-            next_start(revision, earliest, through, state.loaded).map(|since| (since, through, state.epoch))
+            let through = state.ring.history_start_revision();
+            next_replay_start(revision, earliest, through, state.loaded).map(|since| (since, through, state.epoch))
         };
         while step().is_some() {
             let mut budget = self.0.lock().await;
@@ -50,7 +50,8 @@ impl Replay {
             if budget.bytes == 0 {
                 return;
             }
-            let read = tokio::time::timeout(STEP_TIMEOUT, Box::pin(store.past(prefix, since, through, budget.bytes)));
+            let read =
+                tokio::time::timeout(STEP_TIMEOUT, Box::pin(store.past_changes(prefix, since, through, budget.bytes)));
             let past = read.await.unwrap_or(Err(WatchEnd::Silent)).unwrap_or_else(|error| {
                 tracing::warn!(prefix, ?error, "failed to read past changes from etcd; older watches must relist");
                 Past { since: through, ..Past::default() }
@@ -58,17 +59,17 @@ impl Replay {
             let remaining = budget.bytes - past.bytes;
             let (events, start) = decode(&cache.kind, prefix, past).await;
             let mut state = cache.state.write();
-            if state.epoch == epoch && state.ring.known_since() == through {
-                let objects = state.ring_scale(&cache.kind);
+            if state.epoch == epoch && state.ring.history_start_revision() == through {
+                let objects = state.objects_for_ring_size(&cache.kind);
                 state.ring.extend_history(events, start, objects);
             }
-            budget.bytes = if state.ring.known_since() == since { remaining } else { 0 };
+            budget.bytes = if state.ring.history_start_revision() == since { remaining } else { 0 };
         }
     }
 }
 
 /// Returns the revision after which the next step starts, if a watch from `wanted` needs one and may have it.
-fn next_start(wanted: u64, earliest: u64, known_since: u64, loaded: u64) -> Option<u64> {
+fn next_replay_start(wanted: u64, earliest: u64, known_since: u64, loaded: u64) -> Option<u64> {
     let depth = loaded.checked_sub(known_since)?;
     let earliest = loaded.saturating_sub(MAX_DEPTH).max(earliest).max(1);
     (earliest..known_since).contains(&wanted).then(|| known_since.saturating_sub(depth.max(FIRST_STEP)).max(earliest))
@@ -93,7 +94,7 @@ async fn decode(kind: &Kind, prefix: &str, past: Past) -> (Vec<Arc<Event>>, u64)
 
 /// `newest` has the last decoded version of each key, which the next change of that key shares.
 fn event(kind: &Kind, prefix: &str, change: PastChange, newest: &mut HashMap<String, Arc<Entry>>) -> Option<Event> {
-    let decode = |event_type, stored: &Stored| {
+    let decode = |event_type, stored: &StoredValue| {
         let decoded = Entry::decode(kind, event_type, stored.key.strip_prefix(prefix)?, &stored.value, stored.revision);
         decoded.ok().map(|(entry, frame)| (Arc::new(entry), frame))
     };
@@ -116,7 +117,8 @@ mod tests {
     fn steps_grow_and_stay_within_their_limits() {
         const LOADED: u64 = 1_000_000;
         let steps = |wanted, earliest, known_since| {
-            let starts = std::iter::successors(Some(known_since), |known| next_start(wanted, earliest, *known, LOADED));
+            let starts =
+                std::iter::successors(Some(known_since), |known| next_replay_start(wanted, earliest, *known, LOADED));
             Vec::from_iter(starts.skip(1).map(|start| LOADED - start))
         };
         assert_eq!(steps(LOADED - 5000, 0, LOADED), [2048, 4096, 8192]);

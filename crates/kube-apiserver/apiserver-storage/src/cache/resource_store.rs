@@ -11,10 +11,10 @@ use parking_lot::Mutex;
 use super::custom_resources::CustomCaches;
 use super::feed::{FRESH_TIMEOUT, Feed, Phase};
 use super::namespace_fence::NamespaceFence;
-use super::replay::Replay;
+use super::replay::HistoryReplay;
 use super::{Cache, Entry, RawChange, WatchLost};
 use crate::store::memory::MemoryStore;
-use crate::store::{Error, Page, Precondition, Readability, Store, Stored, Written, lease_location};
+use crate::store::{Error, Page, Precondition, Readability, Store, StoredValue, Written, lease_location};
 
 /// Any write to these resources may revoke a permission or a token. For `REVOKING_ON_DELETE`, only a deletion may.
 pub(super) const REVOKING_RESOURCES: [&str; 7] =
@@ -26,13 +26,13 @@ const MAX_CREATE_ATTEMPTS: usize = 10;
 
 /// The feed that a resource belongs to.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Class {
+pub(super) enum FeedKind {
     Core,
     Leases,
     Events,
 }
 
-impl Class {
+impl FeedKind {
     /// Converts a store error to a response. client-go discards an Event after a 500 without `Retry-After`. Other
     /// writes get no such header, because repeating one that the store did apply may not be harmless.
     fn response(self, error: &Error) -> ApiError {
@@ -61,7 +61,7 @@ pub struct ResourceStore {
     path: String,
     prefix: String,
     is_namespaced: bool,
-    class: Class,
+    class: FeedKind,
     backend: Backend,
     cache: CacheSource,
     feed: Arc<Feed>,
@@ -69,29 +69,29 @@ pub struct ResourceStore {
     namespaces: Option<NamespaceFence>,
     /// The etcd key of the marker that records which store holds the Leases.
     fence_key: Option<String>,
-    replay: Replay,
+    replay: HistoryReplay,
     is_cache_paused: AtomicBool,
 }
 
 impl ResourceStore {
-    pub(super) fn new(kind: &Kind, class: Class, backend: Backend, cache: CacheSource, feed: Arc<Feed>) -> Self {
+    pub(super) fn new(kind: &Kind, class: FeedKind, backend: Backend, cache: CacheSource, feed: Arc<Feed>) -> Self {
         let root = if let Backend::Etcd(store) = &backend { store.prefix() } else { "/registry" };
         Self {
             path: kind.storage_path.clone(),
             prefix: [root, "/", &kind.storage_path, "/"].concat(),
-            fence_key: (class == Class::Leases).then(|| lease_location::key(root)),
+            fence_key: (class == FeedKind::Leases).then(|| lease_location::key(root)),
             is_namespaced: kind.row.namespaced(),
             class,
             backend,
             cache,
             feed,
             namespaces: None,
-            replay: Replay::default(),
+            replay: HistoryReplay::default(),
             is_cache_paused: AtomicBool::new(false),
         }
     }
 
-    pub(super) fn with_namespaces(self, namespaces: Option<NamespaceFence>) -> Self {
+    pub(super) fn with_namespace_fence(self, namespaces: Option<NamespaceFence>) -> Self {
         Self { namespaces, ..self }
     }
 
@@ -112,7 +112,7 @@ impl ResourceStore {
 
     /// Returns whether the resource is in the same store as the core objects.
     pub fn is_in_main_store(&self) -> bool {
-        self.class == Class::Core || self.feed.is_relayed()
+        self.class == FeedKind::Core || self.feed.shares_watch()
     }
 
     /// Returns the watch cache, or `None` if the resource is not stored. Call [`Self::ready`] before you list it.
@@ -131,7 +131,7 @@ impl ResourceStore {
 
     /// Core resources always count as `Following`, because the server accepts no request before they have loaded.
     fn phase(&self) -> Phase {
-        if self.class == Class::Core { Phase::Following } else { self.feed.phase() }
+        if self.class == FeedKind::Core { Phase::Following } else { self.feed.phase() }
     }
 
     /// Fails with 429 while the cache loads, and with 503 if the store cannot serve the resource.
@@ -153,21 +153,21 @@ impl ResourceStore {
     }
 
     /// Waits until the cache has loaded. Fails if the configured store turns out not to hold the resource.
-    pub async fn started(&self) -> Result<(), &'static str> {
+    pub async fn wait_until_loaded(&self) -> Result<(), &'static str> {
         if let Phase::Refused(reason) = self.feed.wait_until_not_loading().await { Err(reason) } else { Ok(()) }
     }
 
     /// Returns the separate Events store. Requests do not wait for it while it is down, because they would use up the
     /// flow control seats that their clients need for other resources.
-    fn optional_store(&self) -> Option<&Store> {
+    fn separate_events_store(&self) -> Option<&Store> {
         match &self.backend {
-            Backend::Etcd(store) if self.class == Class::Events && !self.is_in_main_store() => Some(store),
+            Backend::Etcd(store) if self.class == FeedKind::Events && !self.is_in_main_store() => Some(store),
             _ => None,
         }
     }
 
     fn check_healthy(&self) -> Result<(), ApiError> {
-        if self.optional_store().is_none_or(Store::is_healthy) {
+        if self.separate_events_store().is_none_or(Store::is_healthy) {
             Ok(())
         } else {
             Err(unavailable("the Events store is unavailable"))
@@ -175,21 +175,21 @@ impl ResourceStore {
     }
 
     /// Waits until the backend may be used. Returns the key and the revision that must stay unchanged meanwhile.
-    async fn fence(&self) -> Result<Option<(&str, u64)>, ApiError> {
+    async fn lease_marker_precondition(&self) -> Result<Option<(&str, u64)>, ApiError> {
         let Some(key) = &self.fence_key else { return self.check_healthy().map(|()| None) };
         self.ready().await?;
-        Ok(Some((key, self.feed.fence())))
+        Ok(Some((key, self.feed.lease_marker_revision())))
     }
 
     /// Reads an object from the backend.
-    pub async fn get(&self, key: &str) -> Result<Option<Stored>, ApiError> {
+    pub async fn get(&self, key: &str) -> Result<Option<StoredValue>, ApiError> {
         let store = match &self.backend {
             Backend::Etcd(store) => store,
             Backend::Memory(memory) => return Ok(memory.lock().get(key)),
         };
-        let fence = self.fence().await?;
+        let fence = self.lease_marker_precondition().await?;
         let (stored, _) = store.get(key).await.map_err(|e| self.class.response(&e))?;
-        check_fence(store, fence).await.map(|()| stored)
+        check_leases_not_moved(store, fence).await.map(|()| stored)
     }
 
     /// Like [`Self::get`], but reports a value that cannot be read instead of failing.
@@ -200,9 +200,9 @@ impl ResourceStore {
                 return Ok(memory.lock().get(key).map_or(Readability::Absent, Readability::Readable));
             }
         };
-        let fence = self.fence().await?;
+        let fence = self.lease_marker_precondition().await?;
         let found = store.readability(key).await.map_err(|e| self.class.response(&e))?;
-        check_fence(store, fence).await.map(|()| found)
+        check_leases_not_moved(store, fence).await.map(|()| found)
     }
 
     /// Reads up to `limit` keys under `prefix`, from `start` on. Returns `None` if `revision` has been compacted.
@@ -214,16 +214,16 @@ impl ResourceStore {
                 return Ok(Some(page).filter(|page| revision == 0 || revision == page.revision));
             }
         };
-        let fence = self.fence().await?;
+        let fence = self.lease_marker_precondition().await?;
         let page = unless_compacted(store.page(prefix, start, revision, limit.into()).await)?;
-        check_fence(store, fence).await.map(|()| page)
+        check_leases_not_moved(store, fence).await.map(|()| page)
     }
 
     /// Returns whether the backend can still list the resource at a past revision.
     pub async fn has_revision(&self, revision: u64) -> Result<bool, ApiError> {
         match &self.backend {
             // At that revision, the Leases were in another store.
-            Backend::Etcd(_) if revision < self.feed.fence() => Ok(false),
+            Backend::Etcd(_) if revision < self.feed.lease_marker_revision() => Ok(false),
             Backend::Etcd(store) => Ok(unless_compacted(store.check_revision(revision).await)?.is_some()),
             Backend::Memory(memory) => Ok(revision == memory.lock().revision()),
         }
@@ -261,7 +261,7 @@ impl ResourceStore {
     /// Must precede a consistent list. If the namespace is terminating, no object can enter it afterwards.
     pub async fn prepare_list(&self, namespace: &str) -> Result<(), ApiError> {
         match &self.namespaces {
-            Some(fence) if !namespace.is_empty() => Box::pin(fence.close(namespace)).await,
+            Some(fence) if !namespace.is_empty() => Box::pin(fence.abort_pending_creates(namespace)).await,
             _ => Ok(()),
         }
     }
@@ -277,16 +277,16 @@ impl ResourceStore {
             Backend::Etcd(store) => store,
             Backend::Memory(memory) => return Ok(self.swap_in_memory(&mut memory.lock(), key, precondition, value)),
         };
-        let fence = self.fence().await?;
+        let fence = self.lease_marker_precondition().await?;
         let written = tokio::select! {
             biased;
             written = store.write(key, precondition, fence, value, ttl) => written.map_err(|e| self.class.response(&e))?,
-            () = store.wait_unhealthy(), if self.optional_store().is_some() => return Err(Error::Timeout.into()),
+            () = store.wait_unhealthy(), if self.separate_events_store().is_some() => return Err(Error::Timeout.into()),
         };
         match &written {
             Written::At(revision) => self.record_write(*revision, value.is_none()),
             Written::Conflict(Some(current)) if current.revision != precondition.at => {}
-            Written::Conflict(_) => check_fence(store, fence).await?,
+            Written::Conflict(_) => check_leases_not_moved(store, fence).await?,
         }
         Ok(written)
     }
@@ -315,9 +315,9 @@ impl ResourceStore {
         // Only some history is replayed. Watchers of a custom resource must relist after its CRD changes, and no marker
         // records that Events have moved to another store.
         if let (Backend::Etcd(store), CacheSource::Builtin(cache)) = (&self.backend, &self.cache)
-            && self.class != Class::Events
+            && self.class != FeedKind::Events
         {
-            self.replay.extend(cache, store, &self.prefix, revision, self.feed.fence()).await;
+            self.replay.extend_history(cache, store, &self.prefix, revision, self.feed.lease_marker_revision()).await;
         }
         Ok(Ok(()))
     }
@@ -356,7 +356,7 @@ impl ResourceStore {
 }
 
 /// Fails if the Leases have been moved. A response that the store gave before may then have lacked them.
-async fn check_fence(store: &Store, fence: Option<(&str, u64)>) -> Result<(), ApiError> {
+async fn check_leases_not_moved(store: &Store, fence: Option<(&str, u64)>) -> Result<(), ApiError> {
     let Some((key, expected)) = fence else { return Ok(()) };
     let (marker, _) = Box::pin(store.get(key)).await?;
     if marker.map_or(0, |marker| marker.revision) == expected {
@@ -386,13 +386,13 @@ mod tests {
     #[test]
     fn clients_are_asked_to_repeat_an_event_after_a_store_outage() {
         for wrap in [Error::Read, Error::Write, Error::Lease] {
-            let retry_after = |class: Class, code| {
+            let retry_after = |class: FeedKind, code| {
                 let error = wrap(etcd_client::Error::GRpcStatus(Status::new(code, "")));
                 class.response(&error).into_status().details?.retry_after_seconds
             };
-            assert_eq!(retry_after(Class::Events, Code::Unavailable), Some(1));
-            assert_eq!(retry_after(Class::Events, Code::ResourceExhausted), None);
-            assert_eq!(retry_after(Class::Core, Code::Unavailable), None);
+            assert_eq!(retry_after(FeedKind::Events, Code::Unavailable), Some(1));
+            assert_eq!(retry_after(FeedKind::Events, Code::ResourceExhausted), None);
+            assert_eq!(retry_after(FeedKind::Core, Code::Unavailable), None);
         }
     }
 }

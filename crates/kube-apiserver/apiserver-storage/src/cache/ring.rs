@@ -9,7 +9,7 @@ mod summary;
 use std::collections::VecDeque;
 use std::sync::Arc;
 
-use self::summary::{Bloom, Evicted};
+use self::summary::{Bloom, EvictedSummary};
 use super::Event;
 use super::slot::Slot;
 
@@ -38,7 +38,7 @@ pub(super) struct Ring {
     events: VecDeque<Record>,
     /// A Bloom filter for each event, so that a filtered watch can skip events without reading them.
     filters: VecDeque<Bloom>,
-    evicted: Option<Evicted>,
+    evicted: Option<EvictedSummary>,
     /// The sequence number of the first event kept.
     first: u64,
     /// All events with a greater revision are kept.
@@ -89,7 +89,7 @@ impl Ring {
         if let Some(older) = self.events.iter_mut().nth_back(RECENT_LARGE_EVENTS - 1).filter(|older| older.is_large()) {
             older.drop_uncompressed();
         }
-        self.bytes += record.weight();
+        self.bytes += record.uncompressed_bytes();
         self.filters.push_back(filter);
         self.events.push_back(record);
         self.trim(objects, MIN_EVENTS);
@@ -103,7 +103,7 @@ impl Ring {
             older.retain(|event| event.revision != kept.revision() || &*event.entry.key != kept.key());
         }
         for event in older.into_iter().rev() {
-            self.bytes += event.weight();
+            self.bytes += event.retained_bytes();
             self.first -= 1;
             self.filters.push_front(Bloom::of_event(&event));
             self.events.push_front(Record::Plain(event));
@@ -141,7 +141,7 @@ impl Ring {
     /// Makes all events one tick older. Ages are counted up to `max_age`.
     pub fn tick(&mut self, max_age: usize) {
         self.ticks.truncate(max_age);
-        self.ticks.push_front(self.end());
+        self.ticks.push_front(self.next_sequence());
         self.events.iter_mut().rev().take(RECENT_EVENTS).for_each(Record::drop_uncompressed);
     }
 
@@ -162,9 +162,9 @@ impl Ring {
         self.filters.pop_front();
         if self.evicted.is_some() || objects >= MIN_OBJECTS_FOR_SUMMARY {
             let floor = self.floor;
-            self.evicted = oldest.add_to(self.evicted.take(), floor);
+            self.evicted = oldest.add_to_evicted_summary(self.evicted.take(), floor);
         }
-        self.bytes -= oldest.weight();
+        self.bytes -= oldest.uncompressed_bytes();
         self.floor = oldest.revision();
         self.first += 1;
     }
@@ -174,16 +174,16 @@ impl Ring {
         self.bytes
     }
 
-    pub fn floor(&self) -> u64 {
+    pub fn floor_revision(&self) -> u64 {
         self.floor
     }
 
     /// Returns the revision after which every event is either kept or summarized.
-    pub fn known_since(&self) -> u64 {
+    pub fn history_start_revision(&self) -> u64 {
         self.evicted.as_ref().map_or(self.floor, |evicted| evicted.since)
     }
 
-    pub fn end(&self) -> u64 {
+    pub fn next_sequence(&self) -> u64 {
         self.first + self.events.len() as u64
     }
 
@@ -193,11 +193,13 @@ impl Ring {
             return None;
         }
         let index = self.events.partition_point(|e| e.revision() <= revision);
-        Some(self.candidates(index, value).next().map_or(self.end(), |index| self.first + index as u64))
+        Some(
+            self.candidate_indexes(index, value).next().map_or(self.next_sequence(), |index| self.first + index as u64),
+        )
     }
 
     /// Returns the indexes, from `start` on, of the events that may have `value`.
-    fn candidates(&self, start: usize, value: Option<ValueHash>) -> impl Iterator<Item = usize> {
+    fn candidate_indexes(&self, start: usize, value: Option<ValueHash>) -> impl Iterator<Item = usize> {
         let wanted = Bloom::new(value);
         let filters = self.filters.range(start.min(self.filters.len())..).zip(start..);
         filters.filter_map(move |(filter, index)| filter.may_contain(wanted).then_some(index))
@@ -213,14 +215,14 @@ impl Ring {
     pub fn read(&self, cursor: u64, max: usize, value: Option<ValueHash>) -> Option<(Vec<Record>, u64)> {
         let start = usize::try_from(cursor.checked_sub(self.first)?).ok()?;
         let (mut batch, mut bytes) = (Vec::new(), 0);
-        for index in self.candidates(start, value) {
+        for index in self.candidate_indexes(start, value) {
             if batch.len() == max || bytes >= READ_BYTES {
                 return Some((batch, self.first + index as u64));
             }
-            bytes += self.events[index].weight();
+            bytes += self.events[index].uncompressed_bytes();
             batch.push(self.events[index].clone());
         }
-        Some((batch, self.end()))
+        Some((batch, self.next_sequence()))
     }
 }
 
@@ -239,7 +241,7 @@ mod tests {
 
     /// Returns the revisions that a watch of a namespace reads when it resumes.
     fn resume(ring: &Ring, namespace: &str, revision: u64) -> Option<Vec<u64>> {
-        let value = ValueHash::of_topic(&Selection::within(namespace).topic());
+        let value = ValueHash::of_topic(&Selection::in_namespace(namespace).watch_topic());
         let (events, _) = ring.read(ring.cursor_after(revision, value)?, 10, value)?;
         Some(events.iter().map(Record::revision).collect())
     }
@@ -273,7 +275,7 @@ mod tests {
             ring.push(event_of(key, revision, weight), 1);
         }
         ring.enforce_byte_limit(MIN_OBJECTS_FOR_SUMMARY);
-        assert_eq!((ring.known_since(), ring.floor()), (10, 12));
+        assert_eq!((ring.history_start_revision(), ring.floor_revision()), (10, 12));
         assert_eq!((resume(&ring, "a", 11), resume(&ring, "c", 10)), (Some(vec![14]), Some(vec![])));
         for (namespace, revision) in [("a", 10), ("b", 11), ("", 11), ("c", 9)] {
             assert_eq!(resume(&ring, namespace, revision), None, "{namespace} after {revision}");
@@ -298,18 +300,18 @@ mod tests {
     fn it_is_bounded_by_bytes_and_by_count() {
         let mut ring = Ring::default();
         (1..=200).for_each(|r| ring.push(event(r, MAX_BYTES / 10), 1));
-        assert_eq!((ring.events.len(), ring.floor()), (MIN_EVENTS, 100));
+        assert_eq!((ring.events.len(), ring.floor_revision()), (MIN_EVENTS, 100));
         assert_eq!(ring.read(FIRST_SEQUENCE + 100, 50, None).map(|(events, _)| events.len()), Some(1));
         ring.enforce_byte_limit(1);
-        assert_eq!((ring.events.len(), ring.floor()), (10, 190));
+        assert_eq!((ring.events.len(), ring.floor_revision()), (10, 190));
         let mut ring = Ring::default();
         (1..=MAX_EVENTS as u64 + 5).for_each(|r| ring.push(event(r, 0), 1));
         assert_eq!(
-            (ring.events.len(), ring.floor(), ring.end()),
+            (ring.events.len(), ring.floor_revision(), ring.next_sequence()),
             (MAX_EVENTS, 5, FIRST_SEQUENCE + MAX_EVENTS as u64 + 5)
         );
         assert!(ring.read(FIRST_SEQUENCE + 4, 1, None).is_none());
         ring.push(event(u64::MAX, 0), 2 * OBJECTS_PER_LIMIT);
-        assert_eq!(ring.floor(), 5);
+        assert_eq!(ring.floor_revision(), 5);
     }
 }

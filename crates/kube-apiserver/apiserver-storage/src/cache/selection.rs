@@ -59,7 +59,7 @@ impl Default for Selection {
 
 impl Selection {
     /// Selects all objects in a namespace.
-    pub fn within(namespace: &str) -> Self {
+    pub fn in_namespace(namespace: &str) -> Self {
         Self { namespace: namespace.to_owned(), ..Self::default() }
     }
 
@@ -78,7 +78,7 @@ impl Selection {
     }
 
     /// Selects the single object that the path of a watch names. A field selector on the name must agree with it.
-    pub fn named(mut self, name: &str) -> Result<Self, ApiError> {
+    pub fn with_object_name(mut self, name: &str) -> Result<Self, ApiError> {
         let named = Field { source: Source::Name, value: name.to_owned(), negated: false };
         if !self.fields.is_empty() && !self.fields.contains(&named) {
             return Err(ApiError::bad_request("fieldSelector metadata.name doesn't match requested name"));
@@ -137,7 +137,7 @@ impl Selection {
     }
 
     /// Returns a field value that all selected objects have.
-    pub(super) fn topic(&self) -> Topic {
+    pub(super) fn watch_topic(&self) -> Topic {
         if let Some(value) = self.only_key() {
             return Topic { source: Some(Source::Key), value };
         }

@@ -10,7 +10,7 @@ use std::sync::{Arc, Weak};
 
 use apiserver_model::catalog::Kind;
 use bytes::Bytes;
-use packed::{Dense, Packed, Packer};
+use packed::{CompressedJson, Packed, Packer};
 use parking_lot::Mutex;
 
 use super::entry::index::{Index, Indexer};
@@ -20,8 +20,8 @@ use super::{Entry, Selection};
 /// Selectable fields beyond this number are compared only after decoding.
 const HASHED_FIELDS: usize = 12;
 /// With fewer pods than this, all stay uncompressed, so that listing them copies nothing.
-const PACK_PODS_FROM: usize = 16_384;
-const PACK_WORKLOADS_FROM: usize = 2048;
+const MIN_PODS_TO_COMPRESS: usize = 16_384;
+const MIN_WORKLOADS_TO_COMPRESS: usize = 2048;
 /// Helm releases and CRDs below this size are not compressed.
 const LARGE_BYTES: usize = 16 << 10;
 
@@ -36,7 +36,7 @@ pub(super) struct PackedEntry {
     key: Box<str>,
     revision: u64,
     body: Body,
-    summary: Summary,
+    summary: SelectorSummary,
     /// Lets concurrent readers share one decoded copy.
     decoded: Mutex<Weak<Entry>>,
 }
@@ -44,11 +44,11 @@ pub(super) struct PackedEntry {
 enum Body {
     /// The body is compressed as its differences from a similar object.
     Similar(Packed),
-    Large(Box<Dense>),
+    Large(Box<CompressedJson>),
 }
 
 /// The information that selectors have without unpacking the body.
-enum Summary {
+enum SelectorSummary {
     /// Hashes of the selectable fields. Events use these, as their index would be as large as their compressed body.
     Hashes([u8; HASHED_FIELDS]),
     Index(Box<Index>),
@@ -59,19 +59,19 @@ pub(super) fn is_events(kind: &Kind) -> bool {
 }
 
 /// Returns the number of objects from which a kind is compressed. Kinds that most requests read never are.
-pub(super) fn pack_from(kind: &Kind) -> Option<usize> {
+pub(super) fn compression_threshold(kind: &Kind) -> Option<usize> {
     match (&*kind.row.group, &*kind.row.plural) {
         _ if kind.custom.is_some() => None,
         ("", "events") => Some(0),
-        ("", "pods") => Some(PACK_PODS_FROM),
-        ("", "endpoints") | ("apps", _) | ("batch", "jobs") => Some(PACK_WORKLOADS_FROM),
+        ("", "pods") => Some(MIN_PODS_TO_COMPRESS),
+        ("", "endpoints") | ("apps", _) | ("batch", "jobs") => Some(MIN_WORKLOADS_TO_COMPRESS),
         _ => None,
     }
 }
 
 /// Returns whether a kind with this many objects is compressed.
 pub(super) fn is_packed(kind: &Kind, objects: usize) -> bool {
-    pack_from(kind).is_some_and(|least| objects >= least)
+    compression_threshold(kind).is_some_and(|least| objects >= least)
 }
 
 /// Compresses a large Helm release or CRD, unless that saves little. Other Secrets stay as they are, because decoding
@@ -87,8 +87,8 @@ pub(super) fn pack_large(kind: &Kind, entry: &Arc<Entry>) -> Option<Slot> {
     Some(Slot::Packed(Arc::new(PackedEntry {
         key: entry.key.clone(),
         revision: entry.revision,
-        body: Body::Large(Dense::if_smaller(&entry.body)?.into()),
-        summary: Summary::Index(Box::new(Indexer::default().index(entry))),
+        body: Body::Large(CompressedJson::compress_if_smaller(&entry.body)?.into()),
+        summary: SelectorSummary::Index(Box::new(Indexer::default().index(entry))),
         decoded: Mutex::new(Arc::downgrade(entry)),
     })))
 }
@@ -111,9 +111,9 @@ impl SlotPacker {
         let group = selection::source(&kind.row, "reason").map_or("", |reason| reason.read(entry));
         let body = Body::Similar(self.bodies.pack(group.as_bytes(), &entry.body)?);
         let summary = if is_events(kind) {
-            Summary::Hashes(std::array::from_fn(|field| hash(Source::Selectable(field).read(entry))))
+            SelectorSummary::Hashes(std::array::from_fn(|field| hash(Source::Selectable(field).read(entry))))
         } else {
-            Summary::Index(Box::new(self.indexer.index(entry)))
+            SelectorSummary::Index(Box::new(self.indexer.index(entry)))
         };
         let (key, revision) = (entry.key.clone(), entry.revision);
         Some(Slot::Packed(Arc::new(PackedEntry { key, revision, body, summary, decoded: Mutex::default() })))
@@ -178,8 +178,8 @@ impl Slot {
 impl PackedEntry {
     fn index(&self) -> Option<&Index> {
         match &self.summary {
-            Summary::Hashes(_) => None,
-            Summary::Index(index) => Some(index),
+            SelectorSummary::Hashes(_) => None,
+            SelectorSummary::Index(index) => Some(index),
         }
     }
 
@@ -214,7 +214,7 @@ impl FieldFilter {
 
     pub fn may_match(&self, slot: &Slot) -> bool {
         let Slot::Packed(packed) = slot else { return true };
-        let Summary::Hashes(hashes) = &packed.summary else { return true };
+        let SelectorSummary::Hashes(hashes) = &packed.summary else { return true };
         self.0.iter().all(|&(field, hash)| hashes[field] == hash)
     }
 }

@@ -14,7 +14,7 @@ use super::slot::{self, Slot};
 const OBJECTS_PER_CHANGE: usize = 16;
 
 impl State {
-    pub(super) fn sweep(&mut self, kind: &Kind) {
+    pub(super) fn compress_next_objects(&mut self, kind: &Kind) {
         if !slot::is_packed(kind, self.objects.len()) {
             return;
         }
@@ -46,8 +46,8 @@ mod tests {
     use serde_json::json;
 
     use super::*;
-    use crate::cache::{Cache, Contents, Entry, RawChange, Selection, Start, Watcher};
-    use crate::store::Stored;
+    use crate::cache::{Cache, Entry, ListedObjects, RawChange, Selection, Start, Watcher};
+    use crate::store::StoredValue;
 
     fn pod(n: usize) -> Vec<u8> {
         let metadata = json!({"uid": n.to_string(), "labels": {"app": (n / 10).to_string(), "tier": "web"}});
@@ -66,12 +66,12 @@ mod tests {
     /// Loads 40 pods as a part of `total`, then moves one to another node and deletes one.
     fn loaded(total: usize) -> Cache {
         let cache = Cache::new(Catalog::builtin().find("", "v1", "pods").expect("built in").clone());
-        let mut contents = Contents::page_of(total);
+        let mut contents = ListedObjects::page_of(total);
         for n in 0..40 {
-            let stored = Stored { key: String::new(), value: pod(n), revision: 1, is_stale: false };
+            let stored = StoredValue { key: String::new(), value: pod(n), revision: 1, is_stale: false };
             contents.add(&cache.kind, &key(n), &stored);
         }
-        cache.install(contents, 1);
+        cache.replace_contents(contents, 1);
         cache.apply(
             [(0, Some(pod(1))), (6, None)].map(|(n, value)| RawChange { key: key(n), revision: 2, value }).into(),
         );
@@ -106,14 +106,14 @@ mod tests {
     #[test]
     fn a_table_row_outlives_the_unpacked_pod() {
         let cache = loaded(usize::MAX);
-        let is_kept = |()| matches!(cache.get(&key(2)).expect("loaded").line(&cache.kind.row), Cow::Borrowed(_));
+        let is_kept = |()| matches!(cache.get(&key(2)).expect("loaded").table_row(&cache.kind.row), Cow::Borrowed(_));
         assert_eq!([(); 2].map(is_kept), [false, true]);
     }
 
     #[test]
     fn a_resource_is_compressed_once_it_is_large() {
         let cache = Cache::new(Catalog::builtin().find("apps", "v1", "replicasets").expect("built in").clone());
-        let least = slot::pack_from(&cache.kind).expect("a workload");
+        let least = slot::compression_threshold(&cache.kind).expect("a workload");
         let create = |n: usize| cache.apply(vec![RawChange { key: key(n), revision: n as u64, value: Some(pod(n)) }]);
         (1..least).for_each(create);
         assert_eq!(count_packed(&cache), 0);
@@ -124,13 +124,13 @@ mod tests {
 
     #[test]
     fn a_long_list_is_unpacked_while_it_is_read() {
-        let (cache, mut contents) = (Arc::new(loaded(0)), Contents::page_of(usize::MAX));
+        let (cache, mut contents) = (Arc::new(loaded(0)), ListedObjects::page_of(usize::MAX));
         let numbers = (0..1200).step_by(2);
         for n in numbers.clone() {
-            let stored = Stored { key: String::new(), value: pod(n), revision: 3, is_stale: false };
+            let stored = StoredValue { key: String::new(), value: pod(n), revision: 3, is_stale: false };
             contents.add(&cache.kind, &key(n), &stored);
         }
-        cache.install(contents, 3);
+        cache.replace_contents(contents, 3);
         let all = Selection::default();
         let (_, initial, _) = Watcher::open(&cache, Start::Now, &all).expect("not too old");
         let lists = [cache.snapshot(&all, None, 0).items, initial];
@@ -138,7 +138,7 @@ mod tests {
         cache.apply(vec![RawChange { key: key(1000), revision: 4, value: None }]);
         let expected = Vec::from_iter(numbers.map(|n| object::with_revision(&pod(n), 3)));
         for items in lists {
-            assert_eq!(items.total(|entry| entry.body.len()), expected.concat().len());
+            assert_eq!(items.sum_by(|entry| entry.body.len()), expected.concat().len());
             assert!(Vec::from_iter(items.map(|entry| entry.body.clone())) == expected);
         }
     }

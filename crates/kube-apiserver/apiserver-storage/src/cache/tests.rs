@@ -97,7 +97,7 @@ fn a_page_stays_in_its_namespace_wherever_it_is_told_to_begin() {
     let cache = pods();
     ["a/p", "b/p", "c/p"].iter().for_each(|key| write(&cache, key, Some("x")));
     let found =
-        ["", "a", "b/p", "b0", "z"].map(|after| cache.list(&Selection::within("b"), Some(after), 0).items.len());
+        ["", "a", "b/p", "b0", "z"].map(|after| cache.list(&Selection::in_namespace("b"), Some(after), 0).items.len());
     assert_eq!(found, [1, 1, 0, 0, 0]);
 }
 
@@ -128,7 +128,7 @@ fn only_a_watcher_that_missed_events_is_lost() {
     write(&cache, "a/p", Some("x"));
     assert_eq!(drain(&mut idle), Ok(vec![cache.revision()]));
     assert!(drain(&mut slow).is_err());
-    cache.install(Vec::new(), cache.revision() + 1);
+    cache.replace_contents(Vec::new(), cache.revision() + 1);
     assert!(drain(&mut idle).is_err());
 }
 
@@ -149,12 +149,12 @@ async fn a_reader_keeps_a_list_only_while_the_cache_has_all_of_it() {
     let loan = Revocable::until(cache.clone().until_evicted(1, period), cache.all());
     write(&cache, "a/p", None);
     tokio::time::sleep(period * 10).await;
-    assert_eq!(loan.with(|list| list.len()), Ok(1));
+    assert_eq!(loan.with_value(|list| list.len()), Ok(1));
     while cache.list_at(&Selection::default(), None, 1, 1).is_some() {
         (0..1000).for_each(|_| write(&cache, "b/p", Some("x")));
     }
     tokio::time::sleep(period * 2).await;
-    assert!(pod.upgrade().is_none() && loan.with(|_| ()).is_err());
+    assert!(pod.upgrade().is_none() && loan.with_value(|_| ()).is_err());
 }
 
 #[test]
@@ -162,14 +162,14 @@ fn a_cache_that_was_read_beside_another_catches_up_with_it() {
     let shown = |cache: &Cache| cache.all().iter().map(|entry| entry.body.clone()).collect::<Vec<_>>();
     let (old, new) = (pods(), pods());
     ["a/stays", "a/changes", "a/goes"].into_iter().for_each(|key| write(&old, key, Some("x")));
-    new.install(old.all(), old.revision());
+    new.replace_contents(old.all(), old.revision());
     for (key, node) in [("a/changes", Some("y")), ("a/goes", None), ("a/comes", Some("z"))] {
         write(&old, key, node);
     }
-    assert!(new.catch_up(&old));
+    assert!(new.copy_changes_from(&old));
     assert_eq!((shown(&new), new.revision()), (shown(&old), 6));
-    old.install(Vec::new(), 9);
-    assert!(!new.catch_up(&old), "nobody knows what has happened up to 9");
+    old.replace_contents(Vec::new(), 9);
+    assert!(!new.copy_changes_from(&old), "nobody knows what has happened up to 9");
 }
 
 #[test]
@@ -240,10 +240,10 @@ fn event(about: &str, message_bytes: usize) -> Vec<u8> {
 
 #[test]
 fn events_are_decoded_once_for_all_readers_and_released_afterwards() {
-    let (cache, mut contents) = (events(), Contents::default());
-    let stored = crate::store::Stored { key: String::new(), value: event("x", 500), revision: 1, is_stale: false };
+    let (cache, mut contents) = (events(), ListedObjects::default());
+    let stored = crate::store::StoredValue { key: String::new(), value: event("x", 500), revision: 1, is_stale: false };
     contents.add(&cache.kind, "a/loaded", &stored);
-    cache.install(contents, 1);
+    cache.replace_contents(contents, 1);
     cache.apply(vec![RawChange { key: "a/watched".to_owned(), revision: 2, value: Some(stored.value) }]);
     let listed = cache.in_namespace("a");
     assert_eq!(listed.len(), 2);

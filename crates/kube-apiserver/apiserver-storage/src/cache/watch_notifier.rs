@@ -142,7 +142,7 @@ mod tests {
         let mut is_notified = |namespace: &str, labels: &str| {
             let query = Query::parse(&format!("labelSelector={labels}"));
             let selection = Selection::parse(&kind.row, namespace, &query).expect("valid");
-            let subscription = notifier.subscribe(&selection.topic(), selection.required_label());
+            let subscription = notifier.subscribe(&selection.watch_topic(), selection.required_label());
             notifier.notify(&event, 0);
             subscriptions.push(subscription.clone());
             !subscription.has_no_notification()

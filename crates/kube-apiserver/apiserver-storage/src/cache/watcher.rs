@@ -45,13 +45,13 @@ pub struct Watcher {
 impl Watcher {
     /// Opens a watcher. Also returns the initial state, if `start` requests it, and its revision.
     pub fn open(cache: &Arc<Cache>, start: Start, selection: &Selection) -> Result<(Self, Items, u64), WatchLost> {
-        let topic = selection.topic();
+        let topic = selection.watch_topic();
         let value = ValueHash::of_topic(&topic);
         let state = cache.state.read();
         let (cursor, after) = match start {
-            Start::Now => (state.ring.end(), 0),
+            Start::Now => (state.ring.next_sequence(), 0),
             Start::After(revision) => {
-                let lost = WatchLost { asked: revision, oldest: state.ring.floor() };
+                let lost = WatchLost { asked: revision, oldest: state.ring.floor_revision() };
                 (state.ring.cursor_after(revision, value).ok_or(lost)?, revision)
             }
         };
@@ -59,11 +59,11 @@ impl Watcher {
         // A conversion webhook can change labels.
         let label = selection.required_label().filter(|_| cache.kind.converter.is_none());
         let subscription = cache.notifier.lock().subscribe(&topic, label);
-        if cursor < state.ring.end() {
+        if cursor < state.ring.next_sequence() {
             subscription.notify(cursor);
         }
         let (initial, seen) = match start {
-            Start::Now => (pages::read(&cache.kind, state, selection, None, 0, revision).items, revision),
+            Start::Now => (pages::read_page(&cache.kind, state, selection, None, 0, revision).items, revision),
             Start::After(_) => (Items::default(), 0),
         };
         let watcher =
@@ -103,7 +103,7 @@ impl Watcher {
 
     fn poll(&mut self) -> Result<Vec<Arc<Event>>, WatchLost> {
         let state = self.cache.state.read();
-        let lost = WatchLost { asked: self.after, oldest: state.ring.floor() };
+        let lost = WatchLost { asked: self.after, oldest: state.ring.floor_revision() };
         if state.epoch != self.epoch {
             return Err(lost);
         }
@@ -112,7 +112,7 @@ impl Watcher {
         self.cursor = self.cursor.max(notified_cursor);
         let (batch, next) = state.ring.read(self.cursor, MAX_BATCH, self.value).ok_or(lost)?;
         self.cursor = next;
-        if self.cursor < state.ring.end() {
+        if self.cursor < state.ring.next_sequence() {
             self.subscription.notify(self.cursor);
         }
         drop(state);

@@ -33,13 +33,13 @@ pub async fn run(store: Store, interval: Duration, stop: CancellationToken) {
 async fn compact_under_quota_pressure(store: &Store) {
     loop {
         store.pressure.step_completed.notified().await;
-        if let Err(error) = relieve_pressure(store).await {
+        if let Err(error) = compact_if_near_quota(store).await {
             tracing::warn!(%error, "early etcd compaction failed");
         }
     }
 }
 
-async fn relieve_pressure(store: &Store) -> Result<(), Error> {
+async fn compact_if_near_quota(store: &Store) -> Result<(), Error> {
     let status = with_retries(Error::Read, |_| {
         let mut maintenance = store.client.load().maintenance_client();
         async move { maintenance.status().await }
@@ -47,9 +47,9 @@ async fn relieve_pressure(store: &Store) -> Result<(), Error> {
     .await?;
     let (used_bytes, quota_bytes) = (status.raft_used_db_size(), status.db_size_quota());
     // Try further targets if another server has already compacted past this one, because that frees no space now.
-    while let Some(target) = store.pressure.target(used_bytes, quota_bytes, Instant::now()) {
+    while let Some(target) = store.pressure.compaction_target(used_bytes, quota_bytes, Instant::now()) {
         let oldest = last_compaction(target, |revision| store.check_revision(revision)).await?;
-        let revision = quota_pressure::limit(oldest, target, used_bytes, quota_bytes);
+        let revision = quota_pressure::limit_compaction(oldest, target, used_bytes, quota_bytes);
         if compact_to(store, revision).await? {
             tracing::info!(revision, used_bytes, "compacted etcd early because over half of its quota is in use");
             break;
@@ -94,7 +94,7 @@ where
 }
 
 /// Returns evenly spaced revisions after `oldest` that end with `target`.
-fn parts(oldest: u64, target: u64) -> Vec<u64> {
+fn compaction_steps(oldest: u64, target: u64) -> Vec<u64> {
     let count = (target - oldest).div_ceil(REVISIONS_PER_PART).min(MAX_PARTS.into());
     (0..count).rev().map(|remaining| target - (target - oldest) / count * remaining).collect()
 }
@@ -102,7 +102,7 @@ fn parts(oldest: u64, target: u64) -> Vec<u64> {
 async fn compact_in_parts(store: &Store, target: u64, interval: Duration) -> Result<(), Error> {
     let start = tokio::time::Instant::now();
     let oldest = last_compaction(target, |revision| store.check_revision(revision)).await?;
-    for (number, revision) in (0..MAX_PARTS).zip(parts(oldest, target)) {
+    for (number, revision) in (0..MAX_PARTS).zip(compaction_steps(oldest, target)) {
         tokio::time::sleep_until(start + interval / MAX_PARTS * number).await;
         if compact_to(store, revision).await? {
             tracing::debug!(revision, "compacted etcd");
@@ -112,7 +112,7 @@ async fn compact_in_parts(store: &Store, target: u64, interval: Duration) -> Res
 }
 
 /// Finishes the compaction to `target`, if the server that claimed it has not.
-async fn resume(store: &Store, target: u64, interval: Duration) -> Result<(), Error> {
+async fn resume_compaction(store: &Store, target: u64, interval: Duration) -> Result<(), Error> {
     if target <= 1 {
         return Ok(());
     }
@@ -127,15 +127,15 @@ async fn resume(store: &Store, target: u64, interval: Duration) -> Result<(), Er
 async fn compact_periodically(store: &Store, interval: Duration) {
     let (mut last, claimed_target) = last_claim(store).await.unwrap_or_else(|error| {
         tracing::warn!(%error, "failed to read the last etcd compaction");
-        (Claim::default(), 0)
+        (CompactionClaim::default(), 0)
     });
     let mut next = tokio::time::sleep(interval);
-    if let Err(error) = resume(store, claimed_target, interval).await {
+    if let Err(error) = resume_compaction(store, claimed_target, interval).await {
         tracing::warn!(%error, "etcd compaction failed");
     }
     loop {
         next.await;
-        let claimed = claim(store, last.version, last.revision).await;
+        let claimed = claim_compaction(store, last.version, last.revision).await;
         next = tokio::time::sleep(interval);
         let round = async {
             let target = std::mem::replace(&mut last, claimed?).revision;
@@ -148,7 +148,7 @@ async fn compact_periodically(store: &Store, interval: Duration) {
 }
 
 #[derive(Default)]
-struct Claim {
+struct CompactionClaim {
     is_won: bool,
     /// The key's version and the store's revision afterwards.
     version: i64,
@@ -157,17 +157,17 @@ struct Claim {
 
 /// Reads `compact_rev_key` at startup, so that the first compare-and-swap can succeed. Also returns the last compaction
 /// revision, which defaults to 0 if the key does not exist or its value is not a valid revision.
-async fn last_claim(store: &Store) -> Result<(Claim, u64), Error> {
+async fn last_claim(store: &Store) -> Result<(CompactionClaim, u64), Error> {
     let answer = with_retries(Error::Read, |_| async { store.kv().get(KEY, None).await }).await?;
     let revision = revision_of(answer.header())?;
     let key = answer.kvs().first();
     let target = key.and_then(|key| key.value_str().ok()?.parse().ok().filter(|it| *it < unsigned(key.mod_revision())));
     let version = key.map_or(0, etcd_client::KeyValue::version);
-    Ok((Claim { is_won: false, version, revision }, target.unwrap_or(0)))
+    Ok((CompactionClaim { is_won: false, version, revision }, target.unwrap_or(0)))
 }
 
 /// Writes `revision` to the key, if that still has `version`.
-async fn claim(store: &Store, version: i64, revision: u64) -> Result<Claim, Error> {
+async fn claim_compaction(store: &Store, version: i64, revision: u64) -> Result<CompactionClaim, Error> {
     let txn = Txn::new()
         .when([Compare::version(KEY, CompareOp::Equal, version)])
         .and_then([TxnOp::put(KEY, revision.to_string(), None)])
@@ -179,9 +179,9 @@ async fn claim(store: &Store, version: i64, revision: u64) -> Result<Claim, Erro
             TxnOpResponse::Get(get) => get.kvs().first().map(etcd_client::KeyValue::version),
             _ => None,
         });
-        return Ok(Claim { is_won: false, version: seen.unwrap_or(0), revision: current });
+        return Ok(CompactionClaim { is_won: false, version: seen.unwrap_or(0), revision: current });
     }
-    Ok(Claim { is_won: true, version: version + 1, revision: current })
+    Ok(CompactionClaim { is_won: true, version: version + 1, revision: current })
 }
 
 #[cfg(test)]
@@ -192,10 +192,10 @@ mod tests {
 
     #[test]
     fn only_a_large_compaction_is_split() {
-        assert!(parts(0, 0).is_empty());
-        assert_eq!(parts(500, 10_500), [10_500]);
-        assert_eq!(parts(1_000, 25_001), [9_001, 17_001, 25_001]);
-        assert_eq!(parts(0, 3_200_000), Vec::from_iter((1..=32).map(|part| part * 100_000)));
+        assert!(compaction_steps(0, 0).is_empty());
+        assert_eq!(compaction_steps(500, 10_500), [10_500]);
+        assert_eq!(compaction_steps(1_000, 25_001), [9_001, 17_001, 25_001]);
+        assert_eq!(compaction_steps(0, 3_200_000), Vec::from_iter((1..=32).map(|part| part * 100_000)));
     }
 
     #[tokio::test]

@@ -10,7 +10,7 @@ use etcd_client::{Compare, CompareOp, GetOptions, PutOptions, Txn, TxnOp};
 
 use super::lease::Leases;
 use super::retry::with_retries;
-use super::{Error, PAGE, Store, Stored, prefix_end, revision_of, signed, stored, unsigned};
+use super::{Error, PAGE_KEYS, Store, StoredValue, prefix_end, revision_of, signed, to_stored_value, unsigned};
 
 pub enum SegmentWrite {
     /// Stores a key with a value from [`HistoryStore::encrypt`].
@@ -60,7 +60,7 @@ impl HistoryStore {
     /// Calls `visit` with each segment key that starts with `prefix`, in order.
     pub async fn keys(&self, prefix: &str, visit: &mut (dyn FnMut(&str) + Send)) -> Result<(), Error> {
         let (root, mut start) = (self.segment_key(""), self.segment_key(prefix));
-        let options = GetOptions::new().with_range(prefix_end(&start)).with_limit(PAGE).with_keys_only();
+        let options = GetOptions::new().with_range(prefix_end(&start)).with_limit(PAGE_KEYS).with_keys_only();
         loop {
             let response = with_retries(Error::Read, |_| self.store.range(&start, Some(options.clone()))).await?;
             let mut keys = response.kvs().iter().filter_map(|kv| kv.key_str().ok());
@@ -77,7 +77,7 @@ impl HistoryStore {
         let full_key = self.segment_key(key);
         let mut response = with_retries(Error::Read, |_| self.store.range(&full_key, None)).await?;
         let Some(kv) = response.take_kvs().pop() else { return Ok(None) };
-        let mut segment = Stored { key: self.object_key(key), ..stored(kv) };
+        let mut segment = StoredValue { key: self.object_key(key), ..to_stored_value(kv) };
         if self.store.encryption.needs_decryption(&segment) {
             Box::pin(self.store.encryption.decrypt(&mut segment)).await?;
         }

@@ -15,9 +15,9 @@ const REUSE_WINDOW: Duration = Duration::from_secs(60);
 const MAX_KEYS: u32 = 1000;
 
 #[derive(Clone, Default)]
-pub struct Leases(Arc<Mutex<Option<Current>>>);
+pub struct Leases(Arc<Mutex<Option<SharedLease>>>);
 
-struct Current {
+struct SharedLease {
     id: i64,
     ttl: Duration,
     granted: Instant,
@@ -25,7 +25,7 @@ struct Current {
 }
 
 impl Leases {
-    pub async fn forget(&self) {
+    pub async fn forget_shared_lease(&self) {
         *self.0.lock().await = None;
     }
 
@@ -39,7 +39,7 @@ impl Leases {
         }
         let seconds = i64::try_from((ttl + REUSE_WINDOW).as_secs()).unwrap_or(i64::MAX);
         let id = with_retries(Error::Lease, |_| async { client.lease_client().grant(seconds, None).await }).await?.id();
-        *current = Some(Current { id, ttl, granted: Instant::now(), keys: 1 });
+        *current = Some(SharedLease { id, ttl, granted: Instant::now(), keys: 1 });
         Ok(id)
     }
 }

@@ -1,6 +1,6 @@
 //! Records which store holds the Leases, so that API servers with different flags cannot elect two leaders.
 //!
-//! Each store may have a [`LocationMarker`]. Every Lease write compares the marker's revision, so changing it stops
+//! Each store may have a [`Marker`]. Every Lease write compares the marker's revision, so changing it stops
 //! all writers at once. A cluster that never had a Lease override has no markers.
 //!
 //! Older and upstream API servers ignore the marker, so the main store also gets a Namespace key with an undecodable
@@ -75,7 +75,7 @@ impl fmt::Display for Marker {
 pub(crate) const MOVED: &str = "the Leases were moved out of this API server's store: finish `kubeadm move-leases` if it \
                                 was interrupted, and name their store in --etcd-servers-overrides, or move them back \
                                 with `kubeadm move-leases --from`";
-const HIDDEN: &str = "--etcd-servers-overrides would hide the Leases in --etcd-servers: move them with \
+const LEASES_HIDDEN_ERROR: &str = "--etcd-servers-overrides would hide the Leases in --etcd-servers: move them with \
                       `kubeadm move-leases` first. If upstream API servers already use this override, keep it and see \
                       \"Move Leases\" in docs/store.md";
 const WRONG_STORE: &str = "the store in --etcd-servers-overrides does not hold this cluster's Leases: correct the flag, \
@@ -94,14 +94,14 @@ pub(crate) enum Location {
 /// Checks that the Leases are in `separate`, or else in `main`. A cluster without Leases adopts `separate`.
 pub(crate) async fn verify(main: &Store, separate: Option<&Store>) -> Result<Location, Error> {
     let Some(separate) = separate else {
-        let (marker, verified) = read(main).await?;
+        let (marker, verified) = read_marker(main).await?;
         return Ok(if matches!(marker, Some(Marker::Moved(_))) { Location::Refused(MOVED) } else { verified });
     };
-    if read(main).await?.0.is_none() {
+    if read_marker(main).await?.0.is_none() {
         let leases = format!("{}/leases/", main.prefix);
         if main.page(&leases, &leases, 0, 1).await?.count == 0 {
             create(separate, &Marker::Active(uuid::Uuid::new_v4().to_string()), None, None).await?;
-            let (Some(Marker::Active(id)), _) = read(separate).await? else {
+            let (Some(Marker::Active(id)), _) = read_marker(separate).await? else {
                 return Ok(Location::Refused(WRONG_STORE));
             };
             let is_empty = Compare::mod_revision(&*leases, CompareOp::Equal, 0).with_range(prefix_end(&leases));
@@ -111,13 +111,15 @@ pub(crate) async fn verify(main: &Store, separate: Option<&Store>) -> Result<Loc
             create(main, &moved, Some(is_empty), is_new.then(|| update_guard(&main.prefix, &moved))).await?;
         }
     }
-    let (Some(Marker::Moved(id)), _) = read(main).await? else { return Ok(Location::Refused(HIDDEN)) };
-    let (marker, verified) = read(separate).await?;
+    let (Some(Marker::Moved(id)), _) = read_marker(main).await? else {
+        return Ok(Location::Refused(LEASES_HIDDEN_ERROR));
+    };
+    let (marker, verified) = read_marker(separate).await?;
     Ok(if marker == Some(Marker::Active(id)) { verified } else { Location::Refused(WRONG_STORE) })
 }
 
 /// Returns the marker, and the result to report if it is accepted. An unknown marker counts as a move to no store.
-async fn read(store: &Store) -> Result<(Option<Marker>, Location), Error> {
+async fn read_marker(store: &Store) -> Result<(Option<Marker>, Location), Error> {
     let (stored, revision) = store.get(&key(&store.prefix)).await?;
     let fence = stored.as_ref().map_or(0, |stored| stored.revision);
     let marker = stored.map(|stored| Marker::parse(&stored.value).unwrap_or(Marker::Moved(String::new())));

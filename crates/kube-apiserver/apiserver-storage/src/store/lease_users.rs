@@ -21,7 +21,7 @@ pub(crate) const OTHER_COPY: &str = "another API server uses a different copy of
                                      the same --etcd-servers-overrides, and stop the store that is obsolete";
 
 /// This server's registration and heartbeat for the separate Lease store.
-pub(crate) struct LeaseUser {
+pub(crate) struct LeaseStoreUser {
     id: uuid::Uuid,
     count: AtomicU64,
 }
@@ -36,7 +36,7 @@ fn count(heartbeat: &KeyValue) -> Option<u64> {
     heartbeat.value_str().ok()?.parse().ok()
 }
 
-impl LeaseUser {
+impl LeaseStoreUser {
     pub fn new() -> Self {
         Self { id: uuid::Uuid::new_v4(), count: AtomicU64::new(0) }
     }

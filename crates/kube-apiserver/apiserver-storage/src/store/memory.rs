@@ -2,11 +2,11 @@
 
 use std::collections::BTreeMap;
 
-use super::{Page, Precondition, Stored, Written};
+use super::{Page, Precondition, StoredValue, Written};
 
 #[derive(Default)]
 pub(crate) struct MemoryStore {
-    keys: BTreeMap<String, Stored>,
+    keys: BTreeMap<String, StoredValue>,
     revision: u64,
 }
 
@@ -15,7 +15,7 @@ impl MemoryStore {
         self.revision.max(1)
     }
 
-    pub fn get(&self, key: &str) -> Option<Stored> {
+    pub fn get(&self, key: &str) -> Option<StoredValue> {
         self.keys.get(key).cloned()
     }
 
@@ -34,7 +34,7 @@ impl MemoryStore {
         self.revision += 1;
         match value.map(<[u8]>::to_vec) {
             Some(value) => {
-                let stored = Stored { key: key.to_owned(), value, revision: self.revision, is_stale: false };
+                let stored = StoredValue { key: key.to_owned(), value, revision: self.revision, is_stale: false };
                 self.keys.insert(key.to_owned(), stored)
             }
             None => self.keys.remove(key),

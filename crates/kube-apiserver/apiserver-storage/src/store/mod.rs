@@ -47,12 +47,12 @@ pub use self::error::Error;
 pub use self::history::{HistoryStore, SegmentWrite};
 pub use self::overrides::Overrides;
 pub(crate) use self::readability::Readability;
-pub use self::watch::{Change, Changes, WatchEnd};
+pub use self::watch::{Change, ChangeStream, WatchEnd};
 
 /// The gRPC message limit. It exceeds any realistic page of `PAGE_KEYS` objects, each of which can be up to 1.5 MiB.
 const MAX_MESSAGE_BYTES: usize = 512 << 20;
 /// Keys fetched per range request when a whole prefix is read.
-const PAGE: i64 = 2000;
+const PAGE_KEYS: i64 = 2000;
 /// The page size while very many keys remain. This is upstream's largest page.
 const MAX_PAGE: i64 = 10_000;
 /// The timeout of status and progress requests. Upstream's health check uses the same.
@@ -80,7 +80,7 @@ pub const EXPIRED: &str = "The provided continue parameter is too old to display
 pub const TOO_OLD: &str = "The resourceVersion for the provided list is too old.";
 
 #[derive(Clone, Debug)]
-pub struct Stored {
+pub struct StoredValue {
     pub key: String,
     pub value: Vec<u8>,
     pub revision: u64,
@@ -108,12 +108,12 @@ impl From<u64> for Precondition<'_> {
 pub enum Written {
     At(u64),
     /// The precondition failed. Holds the current value of the written key.
-    Conflict(Option<Stored>),
+    Conflict(Option<StoredValue>),
 }
 
 #[derive(Debug)]
 pub struct Page {
-    pub items: Vec<Stored>,
+    pub items: Vec<StoredValue>,
     pub more: bool,
     /// The revision at which the page was read.
     pub revision: u64,
@@ -210,16 +210,16 @@ impl Store {
         self.kv().get(self.revision_key(), Some(GetOptions::new().with_count_only())).await
     }
 
-    pub async fn get(&self, key: &str) -> Result<(Option<Stored>, u64), Error> {
+    pub async fn get(&self, key: &str) -> Result<(Option<StoredValue>, u64), Error> {
         let mut answer = with_retries(Error::Read, |_| self.range(key, None)).await?;
         let revision = revision_of(answer.header())?;
-        let mut found = answer.take_kvs().pop().map(stored);
+        let mut found = answer.take_kvs().pop().map(to_stored_value);
         self.decode(found.as_mut_slice()).await?;
         Ok((found, revision))
     }
 
     /// Decrypts stored values and converts them to plain JSON.
-    async fn decode(&self, all: &mut [Stored]) -> Result<(), Error> {
+    async fn decode(&self, all: &mut [StoredValue]) -> Result<(), Error> {
         for stored in all {
             if self.encryption.needs_decryption(stored) {
                 Box::pin(self.encryption.decrypt(stored)).await?;
@@ -231,7 +231,7 @@ impl Store {
 
     /// Decodes one value of a list. An unreadable value is left empty, which marks it as corrupt without failing the
     /// list.
-    async fn decode_listed(&self, stored: &mut Stored) -> Result<(), Error> {
+    async fn decode_listed(&self, stored: &mut StoredValue) -> Result<(), Error> {
         match self.decode(std::slice::from_mut(stored)).await {
             Err(error @ Error::Decode { .. }) if !self.upstream_decoder.is_critical(&stored.key) => {
                 tracing::error!(
@@ -279,7 +279,7 @@ impl Store {
         let mut answer = with_retries(read_error, |_| self.range(start, Some(options.clone()))).await?;
         let seen = revision_of(answer.header())?;
         let (more, count) = (answer.more(), unsigned(answer.count()));
-        let mut items: Vec<Stored> = answer.take_kvs().into_iter().map(stored).collect();
+        let mut items: Vec<StoredValue> = answer.take_kvs().into_iter().map(to_stored_value).collect();
         for stored in &mut items {
             self.decode_listed(stored).await?;
         }
@@ -287,12 +287,12 @@ impl Store {
     }
 
     /// Calls `each` with every value under the prefix, all at one revision, which it returns.
-    pub async fn scan(&self, prefix: &str, mut each: impl FnMut(Stored)) -> Result<u64, Error> {
-        let (mut start, mut revision, mut limit) = (prefix.to_owned(), 0, PAGE);
+    pub async fn scan(&self, prefix: &str, mut each: impl FnMut(StoredValue)) -> Result<u64, Error> {
+        let (mut start, mut revision, mut limit) = (prefix.to_owned(), 0, PAGE_KEYS);
         loop {
             let page = self.page(prefix, &start, revision, limit).await?;
             // etcd counts all remaining keys for every page, so use larger pages when many keys remain.
-            limit = signed(page.count / 25).clamp(PAGE, MAX_PAGE);
+            limit = signed(page.count / 25).clamp(PAGE_KEYS, MAX_PAGE);
             revision = page.revision;
             let last = page.items.last().map(|s| s.key.clone());
             page.items.into_iter().for_each(&mut each);
@@ -372,17 +372,17 @@ impl Store {
             return Ok(Written::At(revision));
         }
         let current = answer.op_responses().into_iter().find_map(|response| match response {
-            TxnOpResponse::Get(mut get) => get.take_kvs().pop().map(stored),
+            TxnOpResponse::Get(mut get) => get.take_kvs().pop().map(to_stored_value),
             _ => None,
         });
         if tries > 1 { swap.resolve_lost_response(current, revision) } else { Ok(Written::Conflict(current)) }
     }
 
     /// Watches all keys under the prefix, starting at `revision`.
-    pub async fn watch(&self, revision: u64) -> Result<Changes, Error> {
+    pub async fn watch(&self, revision: u64) -> Result<ChangeStream, Error> {
         let has_reliable_progress = self.probe_progress().await;
         let options = WatchOptions::new().with_start_revision(signed(revision)).with_progress_notify();
-        let mut changes = Changes::open(self, &format!("{}/", self.prefix), options, false).await?;
+        let mut changes = ChangeStream::open(self, &format!("{}/", self.prefix), options, false).await?;
         changes.record_probe(has_reliable_progress);
         Ok(changes)
     }
@@ -398,7 +398,7 @@ impl Store {
     }
 
     /// Advances a watch from `reached` to the store's revision, even if nothing changed under the prefix.
-    pub(crate) async fn request_progress(&self, changes: &mut Changes, reached: u64) -> Result<(), WatchEnd> {
+    pub(crate) async fn request_progress(&self, changes: &mut ChangeStream, reached: u64) -> Result<(), WatchEnd> {
         if changes.next_probe.is_some_and(|at| at <= tokio::time::Instant::now()) {
             changes.record_probe(self.probe_progress().await);
         }
@@ -458,7 +458,7 @@ impl Swap<'_> {
     /// sets, that attempt succeeded, or another client wrote the same value, which is equivalent. Otherwise the outcome
     /// is unknown. Reporting a conflict would then retry the request on the current object, which could apply it twice
     /// or delete an object that was created later.
-    fn resolve_lost_response(&self, current: Option<Stored>, revision: u64) -> Result<Written, Error> {
+    fn resolve_lost_response(&self, current: Option<StoredValue>, revision: u64) -> Result<Written, Error> {
         match (&current, self.value) {
             (Some(stored), Some(value)) if stored.value == value => Ok(Written::At(stored.revision)),
             (None, None) => Ok(Written::At(revision)),
@@ -478,10 +478,10 @@ fn read_error(error: etcd_client::Error) -> Error {
     }
 }
 
-fn stored(kv: KeyValue) -> Stored {
+fn to_stored_value(kv: KeyValue) -> StoredValue {
     let revision = unsigned(kv.mod_revision());
     let (key, value) = kv.into_key_value();
-    Stored { key: String::from_utf8_lossy(&key).into_owned(), value, revision, is_stale: false }
+    StoredValue { key: String::from_utf8_lossy(&key).into_owned(), value, revision, is_stale: false }
 }
 
 /// Returns the first key that sorts after all keys with this prefix.
@@ -514,7 +514,8 @@ mod tests {
 
     #[test]
     fn a_lost_response_is_resolved_by_the_stored_value() {
-        let there = |value: &str| Some(Stored { key: "k".into(), value: value.into(), revision: 7, is_stale: false });
+        let there =
+            |value: &str| Some(StoredValue { key: "k".into(), value: value.into(), revision: 7, is_stale: false });
         let put = Swap { key: "k", precondition: 5.into(), fence: None, value: Some(b"new"), lease: 0 };
         assert!(matches!(put.resolve_lost_response(there("new"), 9), Ok(Written::At(7))));
         assert!(matches!(put.resolve_lost_response(there("other"), 9), Err(Error::OutcomeUnknown)));

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use etcd_client::{EventType, WatchOptions};
 
-use super::{Changes, Error, Store, Stored, WatchEnd, signed, stored, unsigned};
+use super::{ChangeStream, Error, Store, StoredValue, WatchEnd, signed, to_stored_value, unsigned};
 
 /// The idle time after which a progress notification is requested again. etcd drops the request of a watch that is
 /// catching up, and serves such watches every 100 ms.
@@ -16,8 +16,8 @@ const MAX_UNFILTERED: u64 = 4096;
 /// A creation has no `previous`, and a deletion no `current`.
 pub(crate) struct PastChange {
     pub revision: u64,
-    pub previous: Option<Stored>,
-    pub current: Option<Stored>,
+    pub previous: Option<StoredValue>,
+    pub current: Option<StoredValue>,
 }
 
 impl PastChange {
@@ -55,7 +55,7 @@ impl Past {
 impl Store {
     /// Returns the changes under `prefix` after `since` and up to `through`. The result starts later if older ones are
     /// compacted, unreadable or beyond `max_bytes`.
-    pub(crate) async fn past(
+    pub(crate) async fn past_changes(
         &self,
         prefix: &str,
         since: u64,
@@ -69,7 +69,7 @@ impl Store {
         let mut past = Past { since, ..Past::default() };
         while past.since < through {
             let options = WatchOptions::new().with_start_revision(signed(past.since + 1)).with_prev_key();
-            let watch = Changes::open(self, &watched, options, has_reliable_progress).await;
+            let watch = ChangeStream::open(self, &watched, options, has_reliable_progress).await;
             match self.collect_past(watch.map_err(WatchEnd::Failed)?, prefix, through, max_bytes, &mut past).await? {
                 Some(compacted) => past = Past { since: compacted.max(past.since + 1).min(through), ..Past::default() },
                 // Some etcd versions omit a deletion at the compacted revision without an error.
@@ -82,7 +82,7 @@ impl Store {
     /// Reads a watch up to `through`. If compaction ends it first, returns the compacted revision.
     async fn collect_past(
         &self,
-        mut watch: Changes,
+        mut watch: ChangeStream,
         prefix: &str,
         through: u64,
         max_bytes: usize,
@@ -124,8 +124,8 @@ impl Store {
     async fn decode_past(&self, event: &etcd_client::Event, revision: u64) -> Option<PastChange> {
         let current = event.kv().filter(|_| event.event_type() == EventType::Put);
         let is_creation = current.is_some_and(|kv| kv.create_revision() == kv.mod_revision());
-        let mut previous = if is_creation { None } else { Some(stored(event.prev_kv()?.clone())) };
-        let mut current = current.cloned().map(stored);
+        let mut previous = if is_creation { None } else { Some(to_stored_value(event.prev_kv()?.clone())) };
+        let mut current = current.cloned().map(to_stored_value);
         self.decode(previous.as_mut_slice()).await.ok()?;
         self.decode(current.as_mut_slice()).await.ok()?;
         Some(PastChange { revision, previous, current })
@@ -140,7 +140,7 @@ mod tests {
     fn the_byte_limit_drops_whole_transactions() {
         let mut past = Past::default();
         let kept = [1, 2, 2, 2, 2, 3].map(|revision| {
-            let current = Some(Stored { key: String::new(), value: vec![0], revision, is_stale: false });
+            let current = Some(StoredValue { key: String::new(), value: vec![0], revision, is_stale: false });
             past.push(PastChange { revision, previous: None, current }, 2);
             (past.since, past.changes.len())
         });

@@ -23,12 +23,12 @@ const DEFAULT_QUOTA_BYTES: i64 = 2 << 30;
 /// Tracks how much has been written up to which revision.
 #[derive(Default)]
 pub(super) struct QuotaPressure {
-    steps: Mutex<Steps>,
+    steps: Mutex<WriteCheckpoints>,
     pub step_completed: Notify,
 }
 
 #[derive(Default)]
-struct Steps {
+struct WriteCheckpoints {
     /// The last revision of each step, oldest first.
     completed: VecDeque<(u64, Instant)>,
     bytes: usize,
@@ -53,8 +53,8 @@ impl QuotaPressure {
     }
 
     /// Returns the revision to compact to, if more than half of the quota is in use.
-    pub fn target(&self, used_bytes: i64, quota_bytes: i64, now: Instant) -> Option<u64> {
-        let quota_bytes = or_default(quota_bytes);
+    pub fn compaction_target(&self, used_bytes: i64, quota_bytes: i64, now: Instant) -> Option<u64> {
+        let quota_bytes = quota_or_default(quota_bytes);
         let completed = &self.steps.lock().completed;
         let mut old = completed.iter().take(completed.len().saturating_sub(KEPT_STEPS).min(COMPACTED_STEPS));
         let (revision, _) = old.rfind(|(_, time)| *time + KEPT_TIME <= now || is_urgent(used_bytes, quota_bytes))?;
@@ -63,15 +63,15 @@ impl QuotaPressure {
 }
 
 /// Limits an early compaction from `oldest` to `target`. A server's first step includes all history before its start.
-pub(super) fn limit(oldest: u64, target: u64, used_bytes: i64, quota_bytes: i64) -> u64 {
-    if is_urgent(used_bytes, or_default(quota_bytes)) { target } else { target.min(oldest + MAX_REVISIONS) }
+pub(super) fn limit_compaction(oldest: u64, target: u64, used_bytes: i64, quota_bytes: i64) -> u64 {
+    if is_urgent(used_bytes, quota_or_default(quota_bytes)) { target } else { target.min(oldest + MAX_REVISIONS) }
 }
 
 fn is_urgent(used_bytes: i64, quota_bytes: i64) -> bool {
     used_bytes > quota_bytes / 4 * 3
 }
 
-fn or_default(quota_bytes: i64) -> i64 {
+fn quota_or_default(quota_bytes: i64) -> i64 {
     if quota_bytes == 0 { DEFAULT_QUOTA_BYTES } else { quota_bytes }
 }
 
@@ -81,9 +81,9 @@ mod tests {
 
     #[test]
     fn a_long_history_is_removed_at_once_only_near_the_quota() {
-        assert_eq!([75, 76].map(|used| limit(1_000, 700_000, used, 100)), [21_000, 700_000]);
-        assert_eq!(limit(1_000, 700_000, 1 << 30, 0), 21_000);
-        assert_eq!(limit(1_000, 5_000, 51, 100), 5_000);
+        assert_eq!([75, 76].map(|used| limit_compaction(1_000, 700_000, used, 100)), [21_000, 700_000]);
+        assert_eq!(limit_compaction(1_000, 700_000, 1 << 30, 0), 21_000);
+        assert_eq!(limit_compaction(1_000, 5_000, 51, 100), 5_000);
     }
 
     #[test]
@@ -91,15 +91,15 @@ mod tests {
         let pressure = QuotaPressure::default();
         (1..=70).for_each(|revision| pressure.record_write(revision, STEP_BYTES.div_ceil(10)));
         let now = Instant::now();
-        assert_eq!(pressure.target(70, 100, now), None);
+        assert_eq!(pressure.compaction_target(70, 100, now), None);
         for (used, quota, expected) in
             [(50, 100, None), (51, 100, Some(20)), (51, 0, None), (3 << 29, 0, Some(20)), (3 << 29, -1, None)]
         {
-            assert_eq!(pressure.target(used, quota, now + KEPT_TIME), expected, "{used} of {quota}");
+            assert_eq!(pressure.compaction_target(used, quota, now + KEPT_TIME), expected, "{used} of {quota}");
         }
         pressure.record_compaction(20);
-        assert_eq!(pressure.target(99, 100, now), Some(30));
+        assert_eq!(pressure.compaction_target(99, 100, now), Some(30));
         pressure.record_compaction(30);
-        assert_eq!(pressure.target(99, 100, now), None);
+        assert_eq!(pressure.compaction_target(99, 100, now), None);
     }
 }

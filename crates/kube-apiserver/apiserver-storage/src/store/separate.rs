@@ -22,18 +22,18 @@ impl Store {
             leases: Leases::default(),
             pressure: Arc::default(),
             healthy: Arc::new(watch::Sender::new(true)),
-            ..self.for_feed()
+            ..self.clone_for_feed()
         })
     }
 
     /// Returns a client that shares the connection, but retries only the undecryptable keys that it has read itself.
-    pub(crate) fn for_feed(&self) -> Self {
+    pub(crate) fn clone_for_feed(&self) -> Self {
         Self { undecryptable: Arc::default(), ..self.clone() }
     }
 
     /// Makes the next write with a TTL request a new etcd lease. A store that was reset lacks the current one.
     pub(crate) async fn forget_ttl_lease(&self) {
-        self.leases.forget().await;
+        self.leases.forget_shared_lease().await;
     }
 
     /// Gives a key that holds no object a new revision.

@@ -12,15 +12,15 @@ use apiserver_model::catalog::{Catalog, Kind};
 use apiserver_model::object::{self, MAX_DEPTH, is_within_depth};
 use serde_json::{Map, Value, json};
 
-use super::{Error, Stored};
+use super::{Error, StoredValue};
 use crate::gated_fields::GatedFields;
 
-const OLD_ADMISSION: &str = "admissionregistration.k8s.io/v1beta1";
-const OLD_DEFINITIONS: &str = "apiextensions.k8s.io/v1beta1";
+const ADMISSION_V1BETA1: &str = "admissionregistration.k8s.io/v1beta1";
+const CRD_V1BETA1: &str = "apiextensions.k8s.io/v1beta1";
 /// Beta versions, with the name prefixes of their kinds that became stable with the same fields and protobuf tags.
 /// Upstream stores a kind in its last beta version for one more release.
 const STABLE_BETAS: [(&str, &[&str]); 8] = [
-    (OLD_ADMISSION, &["Validating", "Mutating"]),
+    (ADMISSION_V1BETA1, &["Validating", "Mutating"]),
     ("apiregistration.k8s.io/v1beta1", &["APIService"]),
     ("certificates.k8s.io/v1beta1", &["ClusterTrustBundle", "PodCertificateRequest"]),
     ("flowcontrol.apiserver.k8s.io/v1beta3", &["FlowSchema", "PriorityLevelConfiguration"]),
@@ -40,7 +40,7 @@ impl UpstreamDecoder {
     /// The catalog must outlive the decoder, because a kind has only weak references to its other versions.
     pub fn new(prefix: &str, catalog: &Catalog) -> Self {
         let entry = |kind: Arc<Kind>| (kind.storage_path.clone(), (kind.clone(), object::type_meta(&kind.row)));
-        Self { prefix: format!("{prefix}/"), kinds: catalog.stored().map(entry).collect() }
+        Self { prefix: format!("{prefix}/"), kinds: catalog.stored_kinds().map(entry).collect() }
     }
 
     fn kind_of_key(&self, key: &str) -> Option<&(Arc<Kind>, String)> {
@@ -54,7 +54,7 @@ impl UpstreamDecoder {
 
     /// Converts a value that upstream wrote. Values in this server's format, custom resources and unknown keys are left
     /// unchanged.
-    pub fn translate(&self, stored: &mut Stored) -> Result<(), Error> {
+    pub fn translate(&self, stored: &mut StoredValue) -> Result<(), Error> {
         let known = self.kind_of_key(&stored.key);
         // Upstream's JSON starts like ours, but ends with a newline, which would split a watch frame in two.
         let is_own = |beginning: &str| stored.value.starts_with(beginning.as_bytes()) && stored.value.ends_with(b"}");
@@ -72,21 +72,21 @@ impl UpstreamDecoder {
 fn read(storage_kind: &Arc<Kind>, bytes: &[u8]) -> anyhow::Result<Value> {
     let (kind, mut object) = if bytes.starts_with(b"{") {
         let mut object: Value = serde_json::from_slice(bytes)?;
-        if object["apiVersion"] == OLD_DEFINITIONS {
+        if object["apiVersion"] == CRD_V1BETA1 {
             convert_crd_to_v1(&mut object).context("the CRD has no versions")?;
             storage_kind.row.set_type(&mut object);
         }
-        if object["apiVersion"] == OLD_ADMISSION {
+        if object["apiVersion"] == ADMISSION_V1BETA1 {
             default_beta_webhooks(&mut object);
         }
-        (version(storage_kind, object["apiVersion"].as_str().unwrap_or_default())?, object)
+        (kind_for_version(storage_kind, object["apiVersion"].as_str().unwrap_or_default())?, object)
     } else {
         let unknown = protobuf::envelope(bytes)?;
-        let kind = version(storage_kind, unknown.api_version)?;
+        let kind = kind_for_version(storage_kind, unknown.api_version)?;
         let object =
             protobuf::decode(unknown.raw, kind.message.as_ref().context("protobuf is not supported for this kind")?)?;
         let mut object = object.into();
-        if unknown.api_version == OLD_ADMISSION {
+        if unknown.api_version == ADMISSION_V1BETA1 {
             default_beta_webhooks(&mut object);
         }
         (kind, object)
@@ -95,21 +95,21 @@ fn read(storage_kind: &Arc<Kind>, bytes: &[u8]) -> anyhow::Result<Value> {
     kind.row.set_type(&mut object);
     // Apply defaults on read, as upstream does, because the object may predate some of its fields.
     let mut object = kind.to_storage(object);
-    let gated = GatedFields::with(storage_kind.features, &storage_kind.row, &object);
+    let gated = GatedFields::extract_from(storage_kind.features, &storage_kind.row, &object);
     storage_kind.strategy.default(&mut object)?;
     gated.restore(&mut object);
     Ok(object)
 }
 
 /// Returns the version of the kind with which an object of `api_version` is decoded.
-fn version(storage_kind: &Arc<Kind>, api_version: &str) -> anyhow::Result<Arc<Kind>> {
+fn kind_for_version(storage_kind: &Arc<Kind>, api_version: &str) -> anyhow::Result<Arc<Kind>> {
     let alike = STABLE_BETAS.iter().filter(|(version, _)| *version == api_version).flat_map(|(_, kinds)| *kinds);
     if api_version == storage_kind.row.api_version()
         || alike.into_iter().any(|name| storage_kind.row.kind.starts_with(name))
     {
         return Ok(storage_kind.clone());
     }
-    storage_kind.sibling(api_version).with_context(|| {
+    storage_kind.in_api_version(api_version).with_context(|| {
         let remedy = format!("kubectl get {} -A -o json | kubectl replace -f -", storage_kind.row.group_resource());
         format!(
             "the object is stored as {api_version}, which is not supported; migrate it with the API server that wrote \
@@ -147,7 +147,7 @@ fn convert_crd_to_v1(definition: &mut Value) -> Option<()> {
     if spec.get("preserveUnknownFields") == Some(&false.into()) {
         spec.remove("preserveUnknownFields");
     }
-    let common = take(spec, &["schema", "subresources", "additionalPrinterColumns", "selectableFields"]);
+    let common = take_members(spec, &["schema", "subresources", "additionalPrinterColumns", "selectableFields"]);
     for version in spec.get_mut("versions")?.as_array_mut()? {
         version.as_object_mut()?.extend(common.clone());
         let columns = version.get_mut("additionalPrinterColumns").and_then(Value::as_array_mut).into_iter().flatten();
@@ -155,7 +155,7 @@ fn convert_crd_to_v1(definition: &mut Value) -> Option<()> {
     }
     if let Some(Value::Object(conversion)) = spec.get_mut("conversion") {
         rename(conversion, "webhookClientConfig", "clientConfig");
-        let webhook = take(conversion, &["clientConfig", "conversionReviewVersions"]);
+        let webhook = take_members(conversion, &["clientConfig", "conversionReviewVersions"]);
         if !webhook.is_empty() {
             conversion.insert("webhook".to_owned(), webhook.into());
         }
@@ -189,7 +189,7 @@ fn default_beta_definition(definition: &mut Value) -> Option<()> {
     Some(())
 }
 
-fn take(members: &mut Map<String, Value>, names: &[&str]) -> Map<String, Value> {
+fn take_members(members: &mut Map<String, Value>, names: &[&str]) -> Map<String, Value> {
     names.iter().filter_map(|name| members.remove_entry(*name)).collect()
 }
 
@@ -208,7 +208,7 @@ mod tests {
 
     fn translated(path: &str, value: Vec<u8>) -> Result<Vec<u8>, String> {
         let (catalog, key) = (Catalog::builtin(), format!("/r/{path}"));
-        let mut stored = Stored { key, value, revision: 1, is_stale: false };
+        let mut stored = StoredValue { key, value, revision: 1, is_stale: false };
         UpstreamDecoder::new("/r", &catalog)
             .translate(&mut stored)
             .map(|()| stored.value)
@@ -226,17 +226,17 @@ mod tests {
             ("horizontalpodautoscalers/n/a", "HorizontalPodAutoscaler", "autoscaling/v1", "autoscaling/v2"),
             ("resourceclaims/n/a", "ResourceClaim", "resource.k8s.io/v1beta2", "resource.k8s.io/v1"),
         ] {
-            let read = object(path, protobuf::wrap(stored, kind, NAMED));
+            let read = object(path, protobuf::wrap_in_envelope(stored, kind, NAMED));
             assert_eq!([&read["apiVersion"], &read["kind"], &read["metadata"]["name"]], [storage_kind, kind, "a"]);
         }
-        assert_eq!(object("secrets/n/a", protobuf::wrap("v1", "Secret", NAMED))["type"], "Opaque");
+        assert_eq!(object("secrets/n/a", protobuf::wrap_in_envelope("v1", "Secret", NAMED))["type"], "Opaque");
         let line = b"{\"kind\":\"ConfigMap\",\"apiVersion\":\"v1\",\"metadata\":{}}\n";
         assert_eq!(translated("configmaps/n/a", line.into()), Ok(line.trim_ascii().into()));
     }
 
     #[test]
     fn unreadable_values_fail_except_for_unknown_keys() {
-        let old = protobuf::wrap("networking.k8s.io/v1beta1", "Ingress", NAMED);
+        let old = protobuf::wrap_in_envelope("networking.k8s.io/v1beta1", "Ingress", NAMED);
         let error = translated("ingress/n/a", old.clone()).expect_err("its fields were others");
         assert!(error.contains("/r/ingress/n/a") && error.contains("kubectl get ingresses."), "{error}");
         assert!(translated("pods/n/a", b"k8s\0\xff".to_vec()).is_err());
@@ -246,7 +246,7 @@ mod tests {
     #[test]
     fn shared_crd_settings_are_copied_to_each_version() {
         let schema = json!({"openAPIV3Schema": {"type": "object"}});
-        let old = json!({"apiVersion": OLD_DEFINITIONS, "kind": "CustomResourceDefinition", "spec": {
+        let old = json!({"apiVersion": CRD_V1BETA1, "kind": "CustomResourceDefinition", "spec": {
             "version": "v1", "versions": [{"name": "v1"}, {"name": "v2"}], "validation": schema,
             "additionalPrinterColumns": [{"name": "A", "type": "string", "JSONPath": ".a"}],
             "conversion": {"strategy": "Webhook", "webhookClientConfig": {"url": "https://a"}},
@@ -261,9 +261,12 @@ mod tests {
     fn webhooks_stored_as_v1beta1_keep_the_defaults_of_that_version() {
         for kind in ["MutatingWebhookConfiguration", "ValidatingWebhookConfiguration"] {
             let webhook = json!({"name": "w", "clientConfig": {}, "failurePolicy": "Fail"});
-            let text = json!({"apiVersion": OLD_ADMISSION, "kind": kind, "metadata": {}, "webhooks": [webhook]});
-            let message =
-                protobuf::wrap(OLD_ADMISSION, kind, &[NAMED, b"\x12\x0b\x0a\x01w\x12\x00\x22\x04Fail"].concat());
+            let text = json!({"apiVersion": ADMISSION_V1BETA1, "kind": kind, "metadata": {}, "webhooks": [webhook]});
+            let message = protobuf::wrap_in_envelope(
+                ADMISSION_V1BETA1,
+                kind,
+                &[NAMED, b"\x12\x0b\x0a\x01w\x12\x00\x22\x04Fail"].concat(),
+            );
             for stored in [text.to_string().into(), message] {
                 let read = object(&format!("{}s/a", kind.to_lowercase()), stored);
                 assert_eq!(read["apiVersion"], "admissionregistration.k8s.io/v1");

@@ -8,13 +8,13 @@ use std::time::Duration;
 use etcd_client::{EventType, WatchOptions, WatchStream};
 use tokio::time::Instant;
 
-use super::{Error, MAX_MESSAGE_BYTES, Store, Stored, lease_location, unsigned};
+use super::{Error, MAX_MESSAGE_BYTES, Store, StoredValue, lease_location, unsigned};
 
 const PROBE_INTERVAL: Duration = Duration::from_secs(5);
 
 #[derive(Debug)]
 pub enum Change {
-    Put(Stored),
+    Put(StoredValue),
     Delete { key: String, revision: u64 },
 }
 
@@ -45,7 +45,7 @@ pub enum WatchEnd {
     Failed(Error),
 }
 
-pub struct Changes {
+pub struct ChangeStream {
     pub(super) stream: WatchStream,
     pub(super) has_reliable_progress: bool,
     /// When to ask for the store's version again, while it is unknown.
@@ -61,7 +61,7 @@ pub(super) fn has_reliable_progress(version: &str) -> bool {
     numbers >= vec![3, 5, 13] || (numbers.starts_with(&[3, 4]) && numbers >= vec![3, 4, 31])
 }
 
-impl Changes {
+impl ChangeStream {
     pub(super) async fn open(
         store: &Store,
         prefix: &str,
@@ -118,7 +118,7 @@ fn change(event: &etcd_client::Event) -> Option<Change> {
     let kv = event.kv()?;
     let (key, revision) = (String::from_utf8_lossy(kv.key()).into_owned(), unsigned(kv.mod_revision()));
     Some(match event.event_type() {
-        EventType::Put => Change::Put(Stored { key, value: kv.value().to_vec(), revision, is_stale: false }),
+        EventType::Put => Change::Put(StoredValue { key, value: kv.value().to_vec(), revision, is_stale: false }),
         EventType::Delete => Change::Delete { key, revision },
     })
 }

@@ -19,14 +19,14 @@ pub async fn catch_up(api: &Api, request: &mut Request) -> Result<bool, ApiError
             before < caches.last_revocation() && Box::pin(caches.reach_soon(caches.last_revocation())).await.is_ok()
         );
     }
-    if api.services.is_shared() && may_read_store(api, request).await {
-        let latest = Box::pin(caches.latest()).await;
+    if api.services.has_other_servers() && may_read_store(api, request).await {
+        let latest = Box::pin(caches.store_revision()).await;
         // Without `Retry-After`, client-go would discard the Event.
         let is_event = request.info.resource == "events";
         request.latest = Some(latest.map_err(|error| if is_event { error.with_retry_after(1) } else { error })?);
     }
     let wanted = request.latest.unwrap_or_else(|| caches.last_revocation());
-    while caches.revision() < wanted && Box::pin(caches.reach(wanted)).await.is_err() {
+    while caches.revision() < wanted && Box::pin(caches.wait_for_committed(wanted)).await.is_err() {
         caches.check_not_stalled().map_err(|why| ApiError::service_unavailable(why).with_retry_after(1))?;
     }
     Ok(caches.revision() != before)

@@ -25,7 +25,7 @@ pub fn is_update(info: &RequestInfo, reply: &Reply) -> bool {
 }
 
 /// Waits until the catalog reflects all CRDs that this server has written.
-pub async fn until_served(api: &Api) {
+pub async fn wait_for_catalog(api: &Api) {
     let served = async {
         let cache = api.cached(PATH);
         if api.caches.wait_for_own_writes(cache).await.is_ok() {

@@ -12,7 +12,7 @@ use apiserver_auth::authn::{CertIdentity, impersonation};
 use apiserver_extensions::aggregation::{self, identity};
 use apiserver_history::handler as history;
 use apiserver_model::authz::Attributes;
-use apiserver_model::http::accept::{Accept, Encoding, Offer, accepts_gzip};
+use apiserver_model::http::accept::{Accept, Encoding, SupportedFormats, accepts_gzip};
 use apiserver_model::http::body;
 use apiserver_model::http::info::RequestInfo;
 use apiserver_model::http::query::Query;
@@ -20,9 +20,9 @@ use apiserver_model::http::reply::{Reply, ResponseBody, respond};
 use apiserver_model::http::rope::Rope;
 use apiserver_model::http::stall::{self, DeadlineBody};
 use apiserver_model::user;
-use apiserver_request::audit::{AuditContext, Receipt};
-use apiserver_request::connections::Caller;
-use apiserver_request::flow_control::{Classified, Seat};
+use apiserver_request::audit::{AuditContext, DeliveryReceipt};
+use apiserver_request::connections::ClientConnection;
+use apiserver_request::flow_control::{Classification, Seat};
 use apiserver_request::request::Request;
 use apiserver_rest::{router, websocket};
 use apiserver_storage::listers::Listers as _;
@@ -35,7 +35,7 @@ use hyper::body::Incoming;
 use traces::Span;
 
 use crate::revocation::HostCertificate;
-use crate::server_metrics::requests::Series;
+use crate::server_metrics::requests::RequestLabels;
 use crate::state::Api;
 use crate::{preauth, request_tracing, routes};
 
@@ -100,18 +100,18 @@ fn log_rejection(request: &Request, error: &ApiError) {
 }
 
 /// Writes the audit event of a response. For a stream, the final event is written when it ends.
-fn audited(
+fn audit_response(
     response: Response<ResponseBody>,
     audit_context: Option<Box<AuditContext>>,
     goes_on: bool,
-) -> (Response<ResponseBody>, Receipt) {
+) -> (Response<ResponseBody>, DeliveryReceipt) {
     match audit_context {
         Some(mut audit_context) if goes_on => {
-            let receipt = audit_context.started();
+            let receipt = audit_context.write_response_started();
             (response.map(|stream| hold_while_sending(stream, audit_context)), receipt)
         }
-        Some(audit_context) => (response, audit_context.complete()),
-        None => (response, Receipt::default()),
+        Some(audit_context) => (response, audit_context.write_response_complete()),
+        None => (response, DeliveryReceipt::default()),
     }
 }
 
@@ -128,7 +128,7 @@ impl Trace {
 }
 
 /// Keeps a sampled span open until the response is sent.
-fn traced(response: Response<ResponseBody>, span: &Span) -> Response<ResponseBody> {
+fn hold_span_while_sending(response: Response<ResponseBody>, span: &Span) -> Response<ResponseBody> {
     if !span.is_sampled() {
         return response;
     }
@@ -141,7 +141,7 @@ impl Chain {
     pub(crate) async fn serve(
         &self,
         incoming: http::Request<Incoming>,
-        caller: Arc<Caller>,
+        caller: Arc<ClientConnection>,
         certificate: ClientCertificate<'_>,
         received: Instant,
     ) -> Response<ResponseBody> {
@@ -164,9 +164,9 @@ impl Chain {
         if is_refused && let Some(body) = request.take_body() {
             body::discard(body).await;
         }
-        let result = plain_if_overdue(result, request.deadline);
+        let result = plain_text_if_timed_out(result, request.deadline);
         let mut response = respond(result, request.accept, &request.audit_id, &request.warnings());
-        if let Some(Classified { schema_uid, level_uid }) = request.classified.take() {
+        if let Some(Classification { schema_uid, level_uid }) = request.classified.take() {
             response.headers_mut().insert("x-kubernetes-pf-flowschema-uid", schema_uid);
             response.headers_mut().insert("x-kubernetes-pf-prioritylevel-uid", level_uid);
         }
@@ -177,31 +177,31 @@ impl Chain {
             response = response.map(|body| with_deadline(body, seat, left));
         }
         let (response, receipt) =
-            audited(response, request.take_audit_context(), request.info.is_long_running() && !is_refused);
+            audit_response(response, request.take_audit_context(), request.info.is_long_running() && !is_refused);
         // The request has already taken effect, so the response is sent even if its audit event is lost.
         receipt.wait().await;
-        let response = traced(response, trace.span(&self.api, &request));
-        self.counted(request, response, received)
+        let response = hold_span_while_sending(response, trace.span(&self.api, &request));
+        self.record_response_metrics(request, response, received)
     }
 
-    fn series(&self, request: &Request) -> Series {
+    fn metric_labels(&self, request: &Request) -> RequestLabels {
         let (catalog, info) = (self.api.catalog(), &request.info);
-        Series::of(request, catalog.find(&info.group, &info.version, &info.resource).map(|kind| &*kind.row))
+        RequestLabels::of(request, catalog.find(&info.group, &info.version, &info.resource).map(|kind| &*kind.row))
     }
 
-    fn counted(
+    fn record_response_metrics(
         &self,
         mut request: Request,
         response: Response<ResponseBody>,
         started: Instant,
     ) -> Response<ResponseBody> {
-        let (requests, series) = (&self.api.metrics.requests, self.series(&request));
-        requests.record_response(&series, response.status(), started.elapsed(), request.waited());
+        let (requests, series) = (&self.api.metrics.requests, self.metric_labels(&request));
+        requests.record_response(&series, response.status(), started.elapsed(), request.time_waited());
         // A watch holds its own guard of the long-running gauge.
         if let Some(counted) = request.long_running.take().filter(|_| request.info.verb != "watch") {
             return response.map(|stream| hold_while_sending(stream, counted));
         }
-        let Some(mut size) = requests.size(&series) else { return response };
+        let Some(mut size) = requests.size_recorder(&series) else { return response };
         if let Some(length) = response.body().size_hint().exact() {
             size.add(length);
             return response;
@@ -211,8 +211,8 @@ impl Chain {
     }
 
     /// Counts a request that the server rejects to protect itself.
-    fn shed(&self, request: &Request, error: ApiError) -> ApiError {
-        self.api.metrics.requests.terminated(&self.series(request), error.code());
+    fn record_load_shedding(&self, request: &Request, error: ApiError) -> ApiError {
+        self.api.metrics.requests.terminated(&self.metric_labels(request), error.code());
         error
     }
 
@@ -235,7 +235,10 @@ impl Chain {
                 if !request.user.in_group(user::AUTHENTICATED) && !request.is_audited() {
                     drop(request.begin_audit(self.api.auditor.as_ref(), None));
                 }
-                Err(self.shed(request, ApiError::timeout("request did not complete within the allotted timeout", 0)))
+                Err(self.record_load_shedding(
+                    request,
+                    ApiError::timeout("request did not complete within the allotted timeout", 0),
+                ))
             }
         }
     }
@@ -247,7 +250,7 @@ impl Chain {
         certificate: ClientCertificate<'_>,
         trace: &mut Trace,
     ) -> Result<Reply, ApiError> {
-        let accept = Accept::parse(&request.headers, &request.query, self.offer(&request.info));
+        let accept = Accept::parse(&request.headers, &request.query, self.supported_formats(&request.info));
         // Errors are also pretty-printed if the client wants that.
         request.accept.pretty = accept.as_ref().is_ok_and(|a| a.pretty);
         self.wait_for_caches(request).await?;
@@ -267,7 +270,7 @@ impl Chain {
         let api = &self.api;
         let asked = Attributes::from(&request.info);
         let decision = api.authorizer.decide_async(&request.user, &asked).await;
-        api.metrics.access.authorized(&decision);
+        api.metrics.access.record_authorization(&decision);
         request.audit(|audit_context| audit_context.record_decision(&decision));
         decision.enforce(&request.user, &asked)
     }
@@ -276,7 +279,7 @@ impl Chain {
     async fn dispatch(&self, request: &mut Request, accept: Result<Accept, ApiError>) -> Result<Reply, ApiError> {
         let api = &*self.api;
         if request.info.is_long_running() {
-            request.long_running = Some(api.metrics.requests.long_running(&self.series(request)).into());
+            request.long_running = Some(api.metrics.requests.long_running(&self.metric_labels(request)).into());
         }
         let remote = api.aggregated.find(&request.info);
         if remote.is_some() || request.info.is_long_running() {
@@ -311,15 +314,16 @@ impl Chain {
             Err(_) if request.info.is_long_running() && request.info.verb != "watch" => Accept::default(),
             Err(error) => {
                 // A Status supports every encoding, even those that the requested object lacks. It is never a Table.
-                let for_status = Accept::parse(&request.headers, &request.query, Offer::default());
+                let for_status = Accept::parse(&request.headers, &request.query, SupportedFormats::default());
                 let for_status = for_status.ok().filter(|accept| accept.shape == Accept::default().shape);
                 request.accept.encoding = for_status.unwrap_or_default().encoding;
                 return Err(error);
             }
         };
-        let reply = apiserver_history::attributed(request, request.drive(router::handle(api, request))).await?;
+        let reply =
+            apiserver_history::with_request_author(request, request.run_handler(router::handle(api, request))).await?;
         if crd_updates::is_update(&request.info, &reply) {
-            Box::pin(crd_updates::until_served(api)).await;
+            Box::pin(crd_updates::wait_for_catalog(api)).await;
         }
         Ok(reply)
     }
@@ -327,13 +331,13 @@ impl Chain {
     /// Waits for a seat, and checks the memory limit.
     async fn flow_control(&self, request: &mut Request) -> Result<(), ApiError> {
         let (api, objects, timeout) = (&self.api, self.estimate_list_size(request), self.timeout(request));
-        let entered = api.flow.enter(&request.user, &request.info, objects, timeout, &api.metrics.flows);
-        let (classified, seat) = request.wait_for(entered).await;
+        let entered = api.flow.classify_and_admit(&request.user, &request.info, objects, timeout, &api.metrics.flows);
+        let (classified, seat) = request.exclude_from_latency(entered).await;
         request.classified = classified;
-        *request.seat.get_mut() = seat.map_err(|error| self.shed(request, error))?;
+        *request.seat.get_mut() = seat.map_err(|error| self.record_load_shedding(request, error))?;
         api.memory.check(&request.info, &request.query, request.body_bytes()).map_err(|error| {
             api.caches.all().for_each(|cache| cache.enforce_byte_limit());
-            self.shed(request, error)
+            self.record_load_shedding(request, error)
         })
     }
 
@@ -357,17 +361,17 @@ impl Chain {
         certificate: ClientCertificate<'_>,
     ) -> Result<(), ApiError> {
         let api = &self.api;
-        websocket::authorize(&mut request.headers)?;
+        websocket::move_token_to_header(&mut request.headers)?;
         let user = api.authenticator.request(certificate.certified, &request.headers, &request.info.path).await;
         let user = certificate.check_revocation(api).and(user);
         let receipt = request.begin_audit(api.auditor.as_ref(), user.as_ref().ok());
-        api.authenticator.annotate(certificate.certified, request);
+        api.authenticator.annotate_audit_event(certificate.certified, request);
         let user = user?;
         if user.in_group(user::AUTHENTICATED) {
             request.caller.record_authenticated();
         }
         request.user = user;
-        api.authenticator.warn(request);
+        api.authenticator.warn_about_legacy_token(request);
         if !receipt.wait().await {
             return Err(ApiError::internal("failed to store audit event"));
         }
@@ -398,12 +402,12 @@ impl Chain {
         requested_timeout(request).ok().flatten().map_or(most, |asked| asked.min(most))
     }
 
-    fn offer(&self, info: &RequestInfo) -> Offer {
+    fn supported_formats(&self, info: &RequestInfo) -> SupportedFormats {
         let catalog = self.api.catalog();
         let kind = catalog.find(&info.group, &info.version, &info.resource);
         // A Scale is a built-in kind, even for a custom resource.
         let is_custom = kind.is_some_and(|kind| kind.custom.is_some()) && info.subresource != "scale";
-        Offer { is_custom, is_list: info.verb == "list", is_watch: info.verb == "watch" }
+        SupportedFormats { is_custom, is_list: info.verb == "list", is_watch: info.verb == "watch" }
     }
 
     /// Estimates how many objects a list has to scan.
@@ -434,7 +438,7 @@ fn starting_error(info: &RequestInfo) -> ApiError {
 
 /// Sends the Status of an expired request as plain text, as upstream does. client-go then reports that the server may
 /// still be processing the request.
-fn plain_if_overdue(result: Result<Reply, ApiError>, deadline: Option<Instant>) -> Result<Reply, ApiError> {
+fn plain_text_if_timed_out(result: Result<Reply, ApiError>, deadline: Option<Instant>) -> Result<Reply, ApiError> {
     match result {
         Err(error) if error.code() == 504 && deadline.is_some_and(|deadline| deadline <= Instant::now()) => {
             let content_type = HeaderValue::from_static(apiserver_model::http::reply::TEXT);
@@ -509,7 +513,7 @@ mod tests {
 
     #[test]
     fn only_the_timeout_of_the_whole_request_is_plain_text() {
-        let reply = |deadline| plain_if_overdue(Err(ApiError::timeout("", 0)), Some(deadline));
+        let reply = |deadline| plain_text_if_timed_out(Err(ApiError::timeout("", 0)), Some(deadline));
         assert!(reply(Instant::now() + STARTUP_WAIT).is_err());
         let plain = reply(Instant::now()).expect("a reply");
         assert!(plain.code == 504 && plain.content_type == apiserver_model::http::reply::TEXT);

@@ -38,18 +38,18 @@ pub fn handle(api: &Api, request: &Request) -> Result<Reply, ApiError> {
     let catalog = api.catalog();
     let table = &catalog.table;
     let resources = |group: &str, version: &str| match discovery::resources(table, group, version) {
-        Some(list) => Reply::ok(&resource_list::ordered(&list)),
-        None => found(None),
+        Some(list) => Reply::ok(&resource_list::in_upstream_field_order(&list)),
+        None => ok_or_not_found(None),
     };
     Ok(match parts[..] {
-        ["" | "index.html"] => Reply::ok(&index(api, &catalog)),
+        ["" | "index.html"] => Reply::ok(&root_paths(api, &catalog)),
         ["version"] => Reply::ok(&version(catalog.features.version())),
         ["statusz"] => z_pages::statusz(api, request)?,
         ["flagz"] => z_pages::flagz(api, request)?,
         ["api"] => discover(&api.aggregated, &catalog, api.advertised(), request, true),
         ["apis"] => discover(&api.aggregated, &catalog, api.advertised(), request, false),
         ["api", "v1"] => resources("", "v1"),
-        ["apis", group] => found(discovery::group(api.aggregated.discovery(&catalog).groups(table), group)),
+        ["apis", group] => ok_or_not_found(discovery::group(api.aggregated.discovery(&catalog).groups(table), group)),
         ["apis", group, version] => resources(group, version),
         ["openapi", "v2"] => openapi_v2(&api.aggregated, &catalog, request),
         ["openapi", "v3"] => openapi_v3(&api.aggregated, &catalog, request),
@@ -58,11 +58,12 @@ pub fn handle(api: &Api, request: &Request) -> Result<Reply, ApiError> {
             api.flow.dump(what).map_or_else(Reply::not_found, |text| Reply::text(StatusCode::OK, text))
         }
         [".well-known", "openid-configuration"] => {
-            Reply::ok(&openid(api)).with(header::CACHE_CONTROL, HeaderValue::from_static(CACHE_FOR_AN_HOUR))
+            Reply::ok(&openid(api)).with_header(header::CACHE_CONTROL, HeaderValue::from_static(CACHE_FOR_AN_HOUR))
         }
         ["openid", "v1", "jwks"] => Reply {
             content_type: HeaderValue::from_static("application/jwk-set+json"),
-            ..Reply::ok(&api.tokens.jwks()).with(header::CACHE_CONTROL, HeaderValue::from_static(CACHE_FOR_AN_HOUR))
+            ..Reply::ok(&api.tokens.jwks())
+                .with_header(header::CACHE_CONTROL, HeaderValue::from_static(CACHE_FOR_AN_HOUR))
         },
         _ => Reply::not_found(),
     })
@@ -74,7 +75,7 @@ fn health(api: &Api, request: &Request, path: &str) -> Option<Reply> {
     Some(Reply::new(code, content_type, Payload::Bytes(body.into())))
 }
 
-fn index(api: &Api, catalog: &Arc<Catalog>) -> Value {
+fn root_paths(api: &Api, catalog: &Arc<Catalog>) -> Value {
     let mut paths = vec![
         "/.well-known/openid-configuration".to_owned(),
         "/api".to_owned(),
@@ -112,7 +113,7 @@ fn version(emulated: Version) -> Value {
     })
 }
 
-fn found(value: Option<Value>) -> Reply {
+fn ok_or_not_found(value: Option<Value>) -> Reply {
     value.map_or_else(Reply::not_found, |value| Reply::ok(&value))
 }
 

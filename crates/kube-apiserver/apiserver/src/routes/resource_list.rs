@@ -7,19 +7,19 @@ const LIST_FIELDS: &[&str] = &["kind", "apiVersion", "groupVersion", "resources"
 const RESOURCE_FIELDS: &[&str] =
     &["name", "singularName", "namespaced", "group", "version", "kind", "verbs", "shortNames", "categories"];
 
-pub fn ordered(list: &Value) -> impl Serialize {
-    Ordered { value: list, first: LIST_FIELDS }
+pub fn in_upstream_field_order(list: &Value) -> impl Serialize {
+    OrderedFields { value: list, first: LIST_FIELDS }
 }
 
-struct Ordered<'a> {
+struct OrderedFields<'a> {
     value: &'a Value,
     /// Fields that are not named here come last.
     first: &'static [&'static str],
 }
 
-impl Serialize for Ordered<'_> {
+impl Serialize for OrderedFields<'_> {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        let nested = |value| Ordered { value, first: RESOURCE_FIELDS };
+        let nested = |value| OrderedFields { value, first: RESOURCE_FIELDS };
         match self.value {
             Value::Object(object) => {
                 let mut fields = Vec::from_iter(object);
@@ -39,7 +39,7 @@ mod tests {
     #[test]
     fn fields_are_in_upstreams_order() {
         let list = schema::discovery::resources(&api::table::Table::builtin(), "", "v1").expect("the core group");
-        let text = serde_json::to_string(&ordered(&list)).expect("JSON");
+        let text = serde_json::to_string(&in_upstream_field_order(&list)).expect("JSON");
         assert!(text.starts_with(r#"{"kind":"APIResourceList","#));
         assert!(text.contains(r#"{"name":"pods","singularName":"pod","namespaced":true,"kind":"Pod","verbs":["#));
         assert!(text.contains(r#""watch"],"shortNames":["po"],"categories":["all"],"storageVersionHash":"#));

@@ -23,7 +23,7 @@ thread_local! {
 
 /// Polls a connection over [`BatchedStream`] until no flush is deferred. The task could wake itself instead, but that
 /// also wakes another thread.
-pub fn flushing<T>(mut connection: BoxFuture<'static, T>) -> impl Future<Output = T> + Send {
+pub fn poll_until_flushed<T>(mut connection: BoxFuture<'static, T>) -> impl Future<Output = T> + Send {
     std::future::poll_fn(move |cx| {
         loop {
             let polled = connection.as_mut().poll(cx);
@@ -34,7 +34,7 @@ pub fn flushing<T>(mut connection: BoxFuture<'static, T>) -> impl Future<Output 
     })
 }
 
-pub struct Batched<S> {
+pub struct BatchedStream<S> {
     stream: TlsStream<S>,
     /// Whether to batch. Only HTTP/2 flushes at every poll. A client that negotiated it may still speak HTTP/1.1, so
     /// the first write decides.
@@ -44,7 +44,7 @@ pub struct Batched<S> {
     has_grown: bool,
 }
 
-impl<S> Batched<S> {
+impl<S> BatchedStream<S> {
     pub fn new(mut stream: TlsStream<S>) -> Self {
         let session = stream.get_mut().1;
         let batches = (session.alpn_protocol() != Some(b"h2")).then_some(false);
@@ -55,7 +55,7 @@ impl<S> Batched<S> {
     }
 }
 
-impl<S: AsyncRead + AsyncWrite + Unpin> AsyncWrite for Batched<S> {
+impl<S: AsyncRead + AsyncWrite + Unpin> AsyncWrite for BatchedStream<S> {
     fn poll_write_vectored(
         mut self: Pin<&mut Self>,
         cx: &mut Context<'_>,
@@ -98,7 +98,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> AsyncWrite for Batched<S> {
     }
 }
 
-impl<S: AsyncRead + AsyncWrite + Unpin> AsyncRead for Batched<S> {
+impl<S: AsyncRead + AsyncWrite + Unpin> AsyncRead for BatchedStream<S> {
     fn poll_read(mut self: Pin<&mut Self>, cx: &mut Context<'_>, into: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
         Pin::new(&mut self.stream).poll_read(cx, into)
     }

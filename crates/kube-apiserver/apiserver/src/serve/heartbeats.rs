@@ -19,7 +19,7 @@ const SECOND: Duration = Duration::from_secs(1);
 const NODE_LEASES: &str = "/apis/coordination.k8s.io/v1/namespaces/kube-node-lease/leases/";
 
 #[derive(Default)]
-pub struct Heartbeats(Mutex<State>);
+pub struct HeartbeatBatcher(Mutex<State>);
 
 #[derive(Default)]
 struct State {
@@ -33,7 +33,7 @@ struct State {
 
 impl State {
     /// Counts a renewal, and returns whether they are frequent enough for batches.
-    fn count(&mut self, now: Instant) -> bool {
+    fn record_renewal(&mut self, now: Instant) -> bool {
         let (start, count) = self.second.get_or_insert((now, 0));
         if now >= *start + SECOND {
             self.was_busy = *count >= MIN_RATE && now < *start + 2 * SECOND;
@@ -44,20 +44,20 @@ impl State {
     }
 }
 
-impl Heartbeats {
+impl HeartbeatBatcher {
     /// Waits until a renewal may enter the filter chain.
     pub async fn wait(&self) {
         let now = Instant::now();
-        let start = self.join(now);
+        let start = self.batch_start_time(now);
         if start > now {
             tokio::time::sleep_until(start).await;
         }
     }
 
     /// Returns when a renewal that arrives now starts. Batches are a window apart.
-    fn join(&self, now: Instant) -> Instant {
+    fn batch_start_time(&self, now: Instant) -> Instant {
         let mut state = self.0.lock();
-        if !state.count(now) {
+        if !state.record_renewal(now) {
             return now;
         }
         let start = state.latest.map_or(now, |latest| if latest > now { latest } else { now.max(latest + WINDOW) });
@@ -75,12 +75,12 @@ mod tests {
 
     #[test]
     fn only_the_renewals_of_thousands_of_nodes_wait() {
-        let (heartbeats, mut now) = (Heartbeats::default(), Instant::now());
+        let (heartbeats, mut now) = (HeartbeatBatcher::default(), Instant::now());
         // Renews for five seconds, and returns the longest wait in the last two.
         let longest_wait_ms = |nodes: u32| {
             let waits = (0..nodes / 2).map(|_| {
                 now += 10 * SECOND / nodes;
-                (heartbeats.join(now) - now).as_millis()
+                (heartbeats.batch_start_time(now) - now).as_millis()
             });
             Vec::from_iter(waits).into_iter().skip(nodes as usize * 3 / 10).max()
         };

@@ -17,7 +17,7 @@ use std::time::{Duration, Instant};
 use apiserver_auth::authn::{CertIdentity, expired, x509};
 use apiserver_model::http::{reply, stall};
 use apiserver_model::user::User;
-use apiserver_request::connections::{Caller, Callers};
+use apiserver_request::connections::{ClientConnection, ConnectionLimiter};
 use daemon::CancellationToken;
 use daemon::idle::IdleTimer;
 use daemon::tls::trust::PeerCertificates;
@@ -35,13 +35,13 @@ use tokio_rustls::TlsAcceptor;
 use tokio_rustls::server::TlsStream;
 use tokio_util::task::TaskTracker;
 
-use self::batch::Batched;
+use self::batch::BatchedStream;
 use self::coarse_timer::CoarseTimer;
-use self::heartbeats::Heartbeats;
+use self::heartbeats::HeartbeatBatcher;
 use self::pacing::Pacer;
 use self::revocable::Revocable;
 use self::signal::Signal;
-use self::streams::Streams;
+use self::streams::StreamExecutor;
 use crate::filters::{Chain, ClientCertificate};
 use crate::preauth::{self, PreAuth, Socket};
 use crate::revocation::HostCertificate;
@@ -68,9 +68,9 @@ const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
 const ACCEPT_BATCH: u64 = 16;
 
 /// The queues in which nodes' requests wait before the filter chain.
-struct Queues {
+struct NodeRequestQueues {
     reads: Pacer,
-    heartbeats: Heartbeats,
+    heartbeats: HeartbeatBatcher,
 }
 
 pub async fn run(
@@ -96,9 +96,9 @@ async fn accept(
     grace_period: Duration,
 ) {
     let acceptor = TlsAcceptor::from(tls);
-    let queues = Arc::new(Queues { reads: Pacer::new(), heartbeats: Heartbeats::default() });
+    let queues = Arc::new(NodeRequestQueues { reads: Pacer::new(), heartbeats: HeartbeatBatcher::default() });
     let open = TaskTracker::new();
-    let mut callers = Callers::new(MAX_CONNECTIONS);
+    let mut callers = ConnectionLimiter::new(MAX_CONNECTIONS);
     let keeps_listening = chain.api.config.flags.shutdown_send_retry_after;
     let mut drained = std::pin::pin!(drain(&stop, &open, grace_period));
     for attempt in 1_u64.. {
@@ -198,11 +198,11 @@ impl Peer {
         let may_ask =
             chain.api.config.flags.authentication.allow_expired_node_renewal && path.starts_with(SIGNING_REQUESTS);
         let (user, expired_at) = (self.user.as_ref().filter(|_| may_ask)?, self.presented.expired_at()?);
-        Box::pin(expired::confirmed_node(&*chain.api, user, expired_at)).await
+        Box::pin(expired::confirmed_expired_user(&*chain.api, user, expired_at)).await
     }
 
     /// Checks the certificate for each request, because a connection can outlive it or its CA.
-    fn certified(&self) -> CertIdentity<'_> {
+    fn certificate_identity(&self) -> CertIdentity<'_> {
         match &self.user {
             Some(user) if self.presented.is_trusted() => CertIdentity::User(user),
             Some(_) => CertIdentity::Refused,
@@ -240,9 +240,9 @@ fn early_response(
 /// Returns the future that serves a connection. When `closing` is cancelled, it finishes open requests and closes.
 async fn connection(
     mut stream: TlsStream<Socket>,
-    caller: Arc<Caller>,
+    caller: Arc<ClientConnection>,
     chain: Arc<Chain>,
-    queues: Arc<Queues>,
+    queues: Arc<NodeRequestQueues>,
     closing: CancellationToken,
     is_late: bool,
 ) -> Option<BoxFuture<'static, ()>> {
@@ -253,7 +253,7 @@ async fn connection(
     }
     let peer = Arc::new(Peer::new(&chain, stream.get_ref().1.peer_certificates()));
     let revoked = peer.host.clone().map(|host| Signal::new(chain.api.revocations.clone().until_revoked(host)));
-    let streams = Streams::new(chain.preauth.main_runtime.clone());
+    let streams = StreamExecutor::new(chain.preauth.main_runtime.clone());
     let mut builder = Builder::new(streams.clone());
     let client = caller.clone();
     let idle_timer = IdleTimer::new(move || client.is_authenticated());
@@ -268,7 +268,7 @@ async fn connection(
         // Boxed, so that a watch does not keep the memory of its request.
         Box::pin(async move {
             preauth::wait_for_main_runtime().await;
-            if let Some(refusal) = daemon::framing::refusal(&request) {
+            if let Some(refusal) = daemon::framing::reject_ambiguous_framing(&request) {
                 return Ok(refusal.map(reply::full_body));
             }
             let browser_headers = &chain.api.config.flags.browser_headers;
@@ -280,10 +280,10 @@ async fn connection(
             let proxies = chain.front_proxies.as_ref().zip(peer.as_proxy.as_ref());
             let named = proxies.and_then(|(proxies, presented)| proxies.user(presented, request.headers()));
             let named = if named.is_some() { named } else { peer.expired_node(&chain, request.uri().path()).await };
-            let certified = named.as_ref().map_or_else(|| peer.certified(), CertIdentity::User);
+            let certified = named.as_ref().map_or_else(|| peer.certificate_identity(), CertIdentity::User);
             // Any client can present an expired certificate, so only trusted ones count in the expiry metric.
             if let (CertIdentity::User(_), Some(left)) = (certified, peer.presented.seconds_left()) {
-                chain.api.metrics.access.certificate(left);
+                chain.api.metrics.access.record_certificate_expiry(left);
             }
             let host = peer.host.as_ref().filter(|_| matches!(certified, CertIdentity::User(_)));
             let received = Instant::now();
@@ -315,7 +315,7 @@ async fn connection(
         .max_pending_accept_reset_streams(MAX_PENDING_RESETS)
         .max_local_error_reset_streams(MAX_PENDING_RESETS)
         .keep_alive_interval(KEEP_ALIVE_INTERVAL);
-    let stream = Revocable::new(Batched::new(stream), revoked);
+    let stream = Revocable::new(BatchedStream::new(stream), revoked);
     let connection = builder.serve_connection_with_upgrades(TokioIo::new(stream), service);
     let mut connection = Box::pin(connection.into_owned());
     let mut closing = Signal::new(closing.cancelled_owned()).fuse();
@@ -325,7 +325,7 @@ async fn connection(
         }
         connection.poll_unpin(cx)
     });
-    let served = batch::flushing(Box::pin(served)).map(|result| {
+    let served = batch::poll_until_flushed(Box::pin(served)).map(|result| {
         result.unwrap_or_else(|error| tracing::debug!(%error, "client connection closed with an error"));
     });
     Some(streams.drive(served.boxed()))

@@ -10,7 +10,7 @@ use http::{Method, Uri};
 use tokio::sync::Semaphore;
 
 /// How many of these requests may start in one round of the runtime's scheduler.
-const PER_ROUND: usize = 32;
+const REQUESTS_PER_ROUND: usize = 32;
 /// How long a request waits for the caches here, where it takes far less memory than in the filter chain.
 const STARTUP_WAIT: Duration = Duration::from_secs(30);
 
@@ -18,7 +18,7 @@ pub struct Pacer(Semaphore);
 
 impl Pacer {
     pub fn new() -> Self {
-        Self(Semaphore::new(PER_ROUND))
+        Self(Semaphore::new(REQUESTS_PER_ROUND))
     }
 
     /// Waits until the request may enter the filter chain.

@@ -23,7 +23,7 @@ impl<S: Unpin> Revocable<S> {
         Self { stream, revoked: revoked.map(maybe_done) }
     }
 
-    fn checked(&mut self, cx: &mut Context<'_>) -> io::Result<Pin<&mut S>> {
+    fn stream_unless_revoked(&mut self, cx: &mut Context<'_>) -> io::Result<Pin<&mut S>> {
         if self.revoked.as_mut().is_some_and(|revoked| revoked.poll_unpin(cx).is_ready()) {
             return Err(io::Error::other("the client certificate was revoked"));
         }
@@ -33,13 +33,13 @@ impl<S: Unpin> Revocable<S> {
 
 impl<S: AsyncRead + Unpin> AsyncRead for Revocable<S> {
     fn poll_read(mut self: Pin<&mut Self>, cx: &mut Context<'_>, into: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
-        self.checked(cx)?.poll_read(cx, into)
+        self.stream_unless_revoked(cx)?.poll_read(cx, into)
     }
 }
 
 impl<S: AsyncWrite + Unpin> AsyncWrite for Revocable<S> {
     fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
-        self.checked(cx)?.poll_write(cx, bytes)
+        self.stream_unless_revoked(cx)?.poll_write(cx, bytes)
     }
 
     fn poll_write_vectored(
@@ -47,7 +47,7 @@ impl<S: AsyncWrite + Unpin> AsyncWrite for Revocable<S> {
         cx: &mut Context<'_>,
         parts: &[IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
-        self.checked(cx)?.poll_write_vectored(cx, parts)
+        self.stream_unless_revoked(cx)?.poll_write_vectored(cx, parts)
     }
 
     fn is_write_vectored(&self) -> bool {

@@ -19,7 +19,7 @@ use parking_lot::Mutex;
 use tokio::runtime::Handle;
 
 /// How many watches are polled between two writes. h2 never shrinks its frame queue, so a larger batch costs memory.
-const BATCH: usize = 16;
+const WATCHES_PER_WRITE: usize = 16;
 /// How long watches are polled before other tasks get a turn.
 const TIME_SLICE: Duration = Duration::from_millis(1);
 
@@ -27,13 +27,13 @@ type Task = BoxFuture<'static, ()>;
 
 /// The work that waits for a connection's task. It is also the waker of the connection's own future.
 #[derive(Default)]
-struct Inbox(Mutex<Work>);
+struct ConnectionInbox(Mutex<PendingWork>);
 
 /// The queues are bounded by the number of streams.
 #[derive(Default)]
-struct Work {
+struct PendingWork {
     new_watches: Vec<Task>,
-    /// Indexes into [`ConnectionDriver::watches`].
+    /// Indexes into [`Driver::watches`].
     woken_watches: VecDeque<usize>,
     is_connection_woken: bool,
     is_closed: bool,
@@ -41,8 +41,8 @@ struct Work {
     task: Option<Waker>,
 }
 
-impl Inbox {
-    fn post<T>(&self, change: impl FnOnce(&mut Work) -> T) -> T {
+impl ConnectionInbox {
+    fn update_and_wake<T>(&self, change: impl FnOnce(&mut PendingWork) -> T) -> T {
         let mut work = self.0.lock();
         let (result, task) = (change(&mut work), work.task.take());
         drop(work);
@@ -52,23 +52,23 @@ impl Inbox {
         result
     }
 
-    fn adopt(&self, watch: Task) {
+    fn add_watch(&self, watch: Task) {
         // Dropping a stream calls wakers, so it must happen outside the lock.
-        let _rejected = self.post(|work| {
+        let _rejected = self.update_and_wake(|work| {
             work.new_watches.push(watch);
             work.is_closed.then(|| work.new_watches.pop())
         });
     }
 }
 
-impl Wake for Inbox {
+impl Wake for ConnectionInbox {
     fn wake(self: Arc<Self>) {
-        self.post(|work| work.is_connection_woken = true);
+        self.update_and_wake(|work| work.is_connection_woken = true);
     }
 }
 
 struct WatchWaker {
-    inbox: Arc<Inbox>,
+    inbox: Arc<ConnectionInbox>,
     index: usize,
     is_queued: AtomicBool,
 }
@@ -76,18 +76,18 @@ struct WatchWaker {
 impl Wake for WatchWaker {
     fn wake(self: Arc<Self>) {
         if !self.is_queued.swap(true, Ordering::AcqRel) {
-            self.inbox.post(|work| work.woken_watches.push_back(self.index));
+            self.inbox.update_and_wake(|work| work.woken_watches.push_back(self.index));
         }
     }
 }
 
 #[derive(Clone)]
-pub struct Streams {
+pub struct StreamExecutor {
     runtime: Handle,
-    inbox: Arc<Inbox>,
+    inbox: Arc<ConnectionInbox>,
 }
 
-impl Streams {
+impl StreamExecutor {
     pub fn new(runtime: Handle) -> Self {
         Self { runtime, inbox: Arc::default() }
     }
@@ -98,7 +98,7 @@ impl Streams {
     }
 }
 
-impl<F: Future + Send + 'static> hyper::rt::Executor<F> for Streams {
+impl<F: Future + Send + 'static> hyper::rt::Executor<F> for StreamExecutor {
     fn execute(&self, stream: F) {
         let (mut stream, inbox) = (stall::abort_on_stall(stream).boxed(), self.inbox.clone());
         self.runtime.spawn(async move {
@@ -108,7 +108,7 @@ impl<F: Future + Send + 'static> hyper::rt::Executor<F> for Streams {
                 (Poll::Pending, false) => Poll::Pending,
             });
             if is_watch.await {
-                inbox.adopt(stream);
+                inbox.add_watch(stream);
             }
         });
     }
@@ -117,7 +117,7 @@ impl<F: Future + Send + 'static> hyper::rt::Executor<F> for Streams {
 struct Driver {
     connection: Task,
     waker: Waker,
-    inbox: Arc<Inbox>,
+    inbox: Arc<ConnectionInbox>,
     /// Slots are reused, together with their wakers.
     watches: Vec<(Option<Task>, Arc<WatchWaker>)>,
 }
@@ -137,7 +137,7 @@ impl Driver {
 
     /// Polls one batch of woken watches. Returns whether it was full and time remains for another.
     fn poll_watches(&mut self, deadline: Instant) -> bool {
-        for _ in 0..BATCH {
+        for _ in 0..WATCHES_PER_WRITE {
             let Some(index) = self.inbox.0.lock().woken_watches.pop_front() else { return false };
             let (slot, waker) = &mut self.watches[index];
             // `swap` rather than `store`, to acquire the writes of a thread that found the flag set.
@@ -187,7 +187,8 @@ impl Future for Driver {
 impl Drop for Driver {
     fn drop(&mut self) {
         // The lock is released before the watches are dropped.
-        let _work = std::mem::replace(&mut *self.inbox.0.lock(), Work { is_closed: true, ..Work::default() });
+        let _work =
+            std::mem::replace(&mut *self.inbox.0.lock(), PendingWork { is_closed: true, ..PendingWork::default() });
     }
 }
 
@@ -201,13 +202,13 @@ mod tests {
 
     use super::*;
 
-    fn connect() -> (Streams, JoinHandle<()>) {
-        let streams = Streams::new(Handle::current());
+    fn connect() -> (StreamExecutor, JoinHandle<()>) {
+        let streams = StreamExecutor::new(Handle::current());
         (streams.clone(), tokio::spawn(streams.drive(pending().boxed())))
     }
 
     /// Starts a stream that reports in which task it finished.
-    fn start(streams: &Streams, is_watch: bool, body: Task) -> oneshot::Receiver<task::Id> {
+    fn start(streams: &StreamExecutor, is_watch: bool, body: Task) -> oneshot::Receiver<task::Id> {
         let (report, reported) = oneshot::channel();
         streams.execute(async move {
             if is_watch {

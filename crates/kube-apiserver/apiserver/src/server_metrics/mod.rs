@@ -94,7 +94,7 @@ impl Metrics {
         }
     }
 
-    pub fn unavailable(&self, service: &str, reason: &'static str) {
+    pub fn count_unavailable_apiservice(&self, service: &str, reason: &'static str) {
         self.unavailable.of([service.to_owned().into(), reason.into()]).inc();
     }
 }

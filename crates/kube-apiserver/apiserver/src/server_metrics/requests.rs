@@ -18,7 +18,7 @@ const SIZE_BUCKETS: &[f64] = &[1e3, 1e4, 1e5, 1e6, 1e7, 1e8, 1e9];
 const PATHS: [&str; 7] = ["/healthz", "/livez", "/readyz", "/metrics", "/version", "/openapi/v2", "/openapi/v3"];
 
 /// The labels of a request. Unknown resources and methods get no series of their own, because clients can make them up.
-pub struct Series {
+pub struct RequestLabels {
     /// The label values, in the order of `LABELS`.
     values: [Text; 7],
     is_dry_run: bool,
@@ -26,7 +26,7 @@ pub struct Series {
     removed_release: Option<Text>,
 }
 
-impl Series {
+impl RequestLabels {
     pub fn of(request: &Request, row: Option<&Resource>) -> Self {
         let info = &request.info;
         let subresource = |row: &Resource| match info.subresource.as_str() {
@@ -151,7 +151,7 @@ impl Requests {
     }
 
     /// Records a finished request. `waited` is the part of `took` that was spent in flow control queues and webhooks.
-    pub fn record_response(&self, series: &Series, code: StatusCode, took: Duration, waited: Duration) {
+    pub fn record_response(&self, series: &RequestLabels, code: StatusCode, took: Duration, waited: Duration) {
         let dry_run = || Text::from(if series.is_dry_run { "All" } else { "" });
         self.answered.of(series.values_with([dry_run(), code.as_str().to_owned().into()])).inc();
         if series.verb() != "WATCH" {
@@ -165,13 +165,14 @@ impl Requests {
     }
 
     /// Counts a request that the server has rejected or ended to protect itself.
-    pub fn terminated(&self, series: &Series, code: u16) {
+    pub fn terminated(&self, series: &RequestLabels, code: u16) {
         self.terminations.of(series.values_with([code.to_string().into()])).inc();
     }
 
     /// Returns the recorder of the response size, if the request is a read.
-    pub fn size(&self, series: &Series) -> Option<Size> {
-        matches!(series.verb(), "GET" | "LIST").then(|| Size { of: self.sizes.of(series.values_with([])), bytes: 0 })
+    pub fn size_recorder(&self, series: &RequestLabels) -> Option<ResponseSizeRecorder> {
+        matches!(series.verb(), "GET" | "LIST")
+            .then(|| ResponseSizeRecorder { of: self.sizes.of(series.values_with([])), bytes: 0 })
     }
 
     /// Counts an in-flight request until the guard is dropped. Long-running requests are counted separately.
@@ -181,24 +182,24 @@ impl Requests {
     }
 
     /// Counts a long-running request until the guard is dropped.
-    pub fn long_running(&self, series: &Series) -> GaugeGuard {
+    pub fn long_running(&self, series: &RequestLabels) -> GaugeGuard {
         GaugeGuard::new(self.long_running.of(series.values_with([])))
     }
 }
 
 /// Counts the bytes of a response, and records them on drop.
-pub struct Size {
+pub struct ResponseSizeRecorder {
     of: Histogram,
     bytes: u64,
 }
 
-impl Size {
+impl ResponseSizeRecorder {
     pub fn add(&mut self, bytes: u64) {
         self.bytes += bytes;
     }
 }
 
-impl Drop for Size {
+impl Drop for ResponseSizeRecorder {
     fn drop(&mut self) {
         self.of.observe(self.bytes as f64);
     }

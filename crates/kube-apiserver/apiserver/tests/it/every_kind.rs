@@ -90,7 +90,7 @@ impl<'a> Walk<'a> {
         for name in ["merge", "strategic-merge", "json", "applied", "updated"] {
             assert_eq!(done["metadata"]["labels"][name], "yes", "{done}");
         }
-        if self.row.has(Sub::Status) {
+        if self.row.has_subresource(Sub::Status) {
             let status = format!("{}/status", self.one);
             self.expect("get of the status", self.c.get(&status), 200).await;
             self.expect("patch of the status", self.c.patch(&status, "merge", &json!({"status": {}})), 200).await;
@@ -167,7 +167,7 @@ impl<'a> Walk<'a> {
                 return;
             }
             assert!(Instant::now() < deadline, "it stays: {left}");
-            if self.row.has(Sub::Finalize) {
+            if self.row.has_subresource(Sub::Finalize) {
                 left["spec"]["finalizers"] = json!([]);
                 self.c.put(&format!("{}/finalize", self.one), &left).await;
             }
@@ -209,7 +209,10 @@ async fn every_kind_through_every_verb() {
     .await;
     let c = h.admin();
     let table = Table::new(
-        api::resources::all().into_iter().chain(api::resources::workloads()).chain(api::resources::beta_devices()),
+        api::resources::all()
+            .into_iter()
+            .chain(api::resources::workload_alpha_kinds())
+            .chain(api::resources::dra_beta_kinds()),
     );
     let mut walked = 0;
     for (group, kind, sample) in samples() {

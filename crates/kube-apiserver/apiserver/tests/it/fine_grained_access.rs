@@ -135,7 +135,7 @@ async fn bind_hands_out_one_role_in_one_namespace() {
     for user in ["jane", "joe"] {
         grant_by(&c, IN_DEFAULT, user, "bind", "rbac.authorization.k8s.io/clusterroles", &["cluster-admin"]).await;
     }
-    h.api.caches.fresh().await.expect("the store");
+    h.api.caches.wait_until_fresh().await.expect("the store");
     check(bind(&jane, IN_DEFAULT.1, "ClusterRole", "system:node").await, 403, NOT_HELD);
     check(bind(&jane, IN_DEFAULT.1, "Role", "cluster-admin").await, 403, NOT_HELD);
     check(bind(&jane, "namespaces/kube-system/rolebindings", "ClusterRole", "cluster-admin").await, 403, NOT_HELD);

@@ -17,7 +17,7 @@ use http_body_util::BodyExt as _;
 use jiff::Timestamp;
 use kube::client::Body;
 use kube::config::AuthInfo;
-use pki::{Authority, Leaf, Pair};
+use pki::{Authority, CertAndKey, Leaf};
 use serde_json::{Value, json};
 use tempfile::TempDir;
 use tokio::net::TcpListener;
@@ -31,7 +31,7 @@ pub struct Harness {
     pub dir: Arc<TempDir>,
     pub url: String,
     pub authority: Authority,
-    pub ca: Pair,
+    pub ca: CertAndKey,
     flags: Vec<String>,
     pub api: Arc<apiserver::state::Api>,
     stop: CancellationToken,
@@ -202,7 +202,12 @@ impl Harness {
         self.flags.retain(|flag| !flag.starts_with(beginning));
     }
 
-    async fn serve(shared: (Arc<TempDir>, Arc<Process>, String), ca: Pair, flags: Vec<String>, extra: &[&str]) -> Self {
+    async fn serve(
+        shared: (Arc<TempDir>, Arc<Process>, String),
+        ca: CertAndKey,
+        flags: Vec<String>,
+        extra: &[&str],
+    ) -> Self {
         let all = ["kube-apiserver"].into_iter().chain(flags.iter().map(String::as_str)).chain(extra.iter().copied());
         let config = Flags::read(all).validate().expect("a valid configuration");
         let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
@@ -244,7 +249,7 @@ impl Harness {
         self.user("admin", Some("system:masters"))
     }
 
-    pub fn identity(&self, name: &str, group: Option<&str>) -> Pair {
+    pub fn identity(&self, name: &str, group: Option<&str>) -> CertAndKey {
         self.authority.issue(&Leaf::client(name, group), Timestamp::now()).expect("a leaf")
     }
 
@@ -277,7 +282,7 @@ impl Harness {
         self.certified(&self.authority.issue(&Leaf::client("admin", Some("system:masters")), then).expect("a leaf"))
     }
 
-    pub fn certified(&self, pair: &Pair) -> Client {
+    pub fn certified(&self, pair: &CertAndKey) -> Client {
         let pem = |text: &str| base64::Engine::encode(&base64::prelude::BASE64_STANDARD, text);
         self.client(AuthInfo {
             client_certificate_data: Some(pem(&pair.cert_pem)),

@@ -18,7 +18,7 @@ async fn reconcilers_other_than_lease() {
     let c = h.admin();
     assert_eq!(c.get("/api/v1/namespaces/default/services/kubernetes").await.0, 200);
     assert_eq!([c.get(ENDPOINTS).await.0, c.get(SLICE).await.0], [404; 2]);
-    assert!(h.api.services.is_shared(), "without leases, other servers may allocate node ports");
+    assert!(h.api.services.has_other_servers(), "without leases, other servers may allocate node ports");
 
     let listed = |hosts: &[u8]| Value::from_iter(hosts.iter().map(|host| json!({"ip": format!("10.77.0.{host}")})));
     let subset = json!({"addresses": listed(&[8, 9]), "ports": [{"name": "https", "port": 6443}]});

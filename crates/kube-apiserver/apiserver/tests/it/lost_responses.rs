@@ -87,7 +87,7 @@ async fn a_client_with_one_old_watch_notices_that_its_server_is_silent() {
     let mut config = client::kubeconfig::read(&h.kubeconfig()).expect("a kubeconfig");
     (config.server, config.files) = (format!("https://{at}").parse().expect("a URL"), Vec::new());
     let asked = http::Request::get("/api/v1/secrets?watch=true").body(client::kube::client::Body::empty());
-    let client = client::connect::connect_to(config, "test").expect("a client");
+    let client = client::connect::connect_with_config(config, "test").expect("a client");
     let watch = client.send(asked.expect("a request")).await.expect("an answer");
     drop(client);
     cut.cancel();

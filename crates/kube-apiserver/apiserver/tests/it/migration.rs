@@ -104,7 +104,7 @@ async fn protobuf_in_the_store_is_served_and_nonsense_is_not_taken_for_nothing()
     let mut store = etcd_client::Client::connect([&h.store_url], None).await.expect("the store");
     let metadata =
         [(1, "a"), (3, "default"), (5, "u")].map(|(tag, text)| protobuf::field(tag, text.as_bytes())).concat();
-    let stored = protobuf::wrap("v1", "Secret", &protobuf::field(1, &metadata));
+    let stored = protobuf::wrap_in_envelope("v1", "Secret", &protobuf::field(1, &metadata));
     store.put("/registry/secrets/default/a", stored, None).await.expect("written");
     let (c, path) = (h.admin(), format!("{SECRETS}/a"));
     let read = c.get(&path).await.1;
@@ -175,7 +175,7 @@ async fn keys_of_any_form_and_tokens_of_the_issuer_before() {
         let dir = old.dir.path().display();
         let [cert_pem, key_pem] =
             ["crt", "key"].map(|end| std::fs::read_to_string(format!("{dir}/new.{end}")).expect("made"));
-        pki::Authority::load(&pki::Pair { cert_pem, key_pem }).expect("such a key signs certificates, too");
+        pki::Authority::load(&pki::CertAndKey { cert_pem, key_pem }).expect("such a key signs certificates, too");
         let new = old
             .beside(&[
                 "--service-account-issuer=https://new.example",

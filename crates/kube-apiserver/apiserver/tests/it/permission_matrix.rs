@@ -77,7 +77,7 @@ async fn each_role_grants_what_it_says_and_few_grant_what_is_dangerous() {
         let binding = json!({"metadata": {"name": format!("as:{role}")}, "roleRef": to, "subjects": who});
         assert_eq!(c.post(&format!("{RBAC}/clusterrolebindings"), &binding).await.0, 201);
     }
-    h.api.caches.fresh().await.expect("the store");
+    h.api.caches.wait_until_fresh().await.expect("the store");
     let may = |role: &Value, asked: &Attributes| {
         h.api.authorizer.decide(&User { name: format!("as {}", name(role)), ..User::default() }, asked).allowed
     };
@@ -116,7 +116,7 @@ async fn each_role_of_a_namespace_grants_what_it_says_and_only_there() {
         let (to, who) = (json!({"kind": "Role", "name": name}), json!([{"kind": "User", "name": holder.name}]));
         let binding = json!({"metadata": {"name": holder.name}, "roleRef": to, "subjects": who});
         assert_eq!(c.post(&format!("{RBAC}/namespaces/{namespace}/rolebindings"), &binding).await.0, 201);
-        h.api.caches.fresh().await.expect("the store");
+        h.api.caches.wait_until_fresh().await.expect("the store");
         let named = role["rules"].as_array().into_iter().flatten().filter_map(|rule| rule["resourceNames"][0].as_str());
         let there = Vec::from_iter(named.chain(["x"]).flat_map(|object| questions((namespace, object))));
         for asked in there.iter().chain(&elsewhere) {
@@ -173,7 +173,7 @@ async fn with_roles_of_kubeadm() -> Harness {
         // The server creates its namespaces asynchronously.
         crate::harness::until(&path, async || c.post(&path, &object).await.0 == 201).await;
     }
-    h.api.caches.fresh().await.expect("the store");
+    h.api.caches.wait_until_fresh().await.expect("the store");
     h
 }
 

@@ -30,7 +30,7 @@ async fn a_new_server_resumes_watches_back_to_the_last_compaction() {
         let c = old.admin();
         let compacted = revision(c.post(path, &labelled("a", "yes")).await);
         let from = revision(c.post(path, &labelled("b", "yes")).await);
-        old.api.caches.fresh().await.expect("the store");
+        old.api.caches.wait_until_fresh().await.expect("the store");
         etcd(&old.store_url).await.compact(from, None).await.expect("compacted");
         c.patch(&format!("{path}/a"), "merge", &labelled("a", "no")).await;
         c.patch(&format!("{path}/b"), "merge", &json!({"metadata": {"labels": {"x": "y"}}})).await;

@@ -258,11 +258,11 @@ async fn a_delayed_create_cannot_enter_a_namespace_that_was_emptied() {
     // A server whose cache still shows the namespace as active, and that cannot learn otherwise.
     let config = Config { servers: vec![store.url.clone()], ..h.api.config.store.clone() };
     let separate = h.api.store.connect_separate(&config, Dialer::default()).await.expect("a client");
-    let (stale, _) = Caches::new(h.api.builtin.stored().collect(), h.api.store.clone(), Some(separate), None);
+    let (stale, _) = Caches::new(h.api.builtin.stored_kinds().collect(), h.api.store.clone(), Some(separate), None);
     let stale_leases = stale.resource(h.api.kind("coordination.k8s.io", "v1", "leases"));
     tokio::select! {
-        () = stale.clone().feed(h.api.store.clone()) => panic!("the feeds stopped"),
-        ((), started) = futures::future::join(stale.wait_loaded(), stale_leases.started()) => started.expect("served"),
+        () = stale.clone().run_feeds(h.api.store.clone()) => panic!("the feeds stopped"),
+        ((), started) = futures::future::join(stale.wait_loaded(), stale_leases.wait_until_loaded()) => started.expect("served"),
     }
     assert!(matches!(create(&stale_leases, "also-kept").await, Ok(Written::At(_))));
 

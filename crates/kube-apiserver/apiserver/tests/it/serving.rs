@@ -19,7 +19,7 @@ async fn connect(h: &Harness, ca: &Path, name: &'static str, newest: &str) -> Op
 }
 
 async fn connect_under(h: &Harness, ca: &Path, name: &'static str, policy: &Policy) -> Option<TlsStream<TcpStream>> {
-    let config = daemon::tls::client_config_under(policy, ca, None).expect("a configuration");
+    let config = daemon::tls::client_config_with_policy(policy, ca, None).expect("a configuration");
     let tcp = TcpStream::connect(("127.0.0.1", h.port())).await.expect("it listens");
     tokio_rustls::TlsConnector::from(Arc::new(config)).connect(name.try_into().expect("a name"), tcp).await.ok()
 }

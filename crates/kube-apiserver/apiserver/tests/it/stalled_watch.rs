@@ -107,7 +107,7 @@ async fn progress_markers_stop_once_the_version_of_the_store_is_known() {
     let mut store = etcd(&h.store_url).await;
     let mut writes_marker = async || {
         store.put("outside the prefix", "", None).await.expect("written");
-        h.api.caches.fresh().await.expect("a consistent read");
+        h.api.caches.wait_until_fresh().await.expect("a consistent read");
         store.delete("/registry/progress", None).await.expect("deleted").deleted() > 0
     };
     until("a marker is written", async || writes_marker().await).await;

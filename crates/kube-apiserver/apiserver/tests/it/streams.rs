@@ -99,7 +99,7 @@ pub async fn connect_as(h: &Harness, protocols: &[&str]) -> TlsStream<TcpStream>
 }
 
 /// Opens a TLS connection with this client certificate.
-pub async fn connect_with(h: &Harness, pair: &pki::Pair, protocols: &[&str]) -> TlsStream<TcpStream> {
+pub async fn connect_with(h: &Harness, pair: &pki::CertAndKey, protocols: &[&str]) -> TlsStream<TcpStream> {
     let dir = h.dir.path();
     std::fs::write(dir.join("me.crt"), &pair.cert_pem).expect("a file");
     std::fs::write(dir.join("me.key"), &pair.key_pem).expect("a file");

@@ -6,35 +6,35 @@ use k8s_openapi::api::core::v1::{
 
 use super::{fill, fill_number, fill_text};
 
-pub fn container(c: &mut Container) {
-    pull_policy(c.image.as_deref().unwrap_or_default(), &mut c.image_pull_policy);
+pub fn default_container(c: &mut Container) {
+    default_pull_policy(c.image.as_deref().unwrap_or_default(), &mut c.image_pull_policy);
     fill_text(&mut c.termination_message_path, "/dev/termination-log");
     fill_text(&mut c.termination_message_policy, "File");
-    requirements(c.resources.get_or_insert_default());
-    c.ports.iter_mut().flatten().for_each(port);
-    c.env.iter_mut().flatten().for_each(env);
+    default_resources(c.resources.get_or_insert_default());
+    c.ports.iter_mut().flatten().for_each(default_port);
+    c.env.iter_mut().flatten().for_each(default_env);
     for p in [&mut c.liveness_probe, &mut c.readiness_probe, &mut c.startup_probe].into_iter().flatten() {
-        probe(p);
+        default_probe(p);
     }
     if let Some(hooks) = &mut c.lifecycle {
-        lifecycle(hooks);
+        default_lifecycle(hooks);
     }
 }
 
 /// Ephemeral containers get the same defaults as containers. Their type only lacks the forbidden fields.
-pub fn ephemeral_container(c: &mut EphemeralContainer) {
-    pull_policy(c.image.as_deref().unwrap_or_default(), &mut c.image_pull_policy);
+pub fn default_ephemeral_container(c: &mut EphemeralContainer) {
+    default_pull_policy(c.image.as_deref().unwrap_or_default(), &mut c.image_pull_policy);
     fill_text(&mut c.termination_message_path, "/dev/termination-log");
     fill_text(&mut c.termination_message_policy, "File");
     fill(&mut c.resources, ResourceRequirements::default());
-    c.env.iter_mut().flatten().for_each(env);
+    c.env.iter_mut().flatten().for_each(default_env);
 }
 
-pub(super) fn requirements(of: &mut ResourceRequirements) {
-    super::round([&mut of.limits, &mut of.requests]);
+pub(super) fn default_resources(of: &mut ResourceRequirements) {
+    super::round_up_to_milli([&mut of.limits, &mut of.requests]);
 }
 
-fn pull_policy(image: &str, policy: &mut Option<String>) {
+fn default_pull_policy(image: &str, policy: &mut Option<String>) {
     fill_text(policy, pull_policy_of(image));
 }
 
@@ -67,11 +67,11 @@ fn is_repository(name: &str) -> bool {
     path.len() + if name.contains('/') { 0 } else { "library/".len() } <= 255 && path.split('/').all(is_part)
 }
 
-fn port(p: &mut ContainerPort) {
+fn default_port(p: &mut ContainerPort) {
     fill_text(&mut p.protocol, "TCP");
 }
 
-fn env(e: &mut EnvVar) {
+fn default_env(e: &mut EnvVar) {
     let Some(source) = &mut e.value_from else { return };
     if let Some(field) = &mut source.field_ref {
         fill_text(&mut field.api_version, "v1");
@@ -84,28 +84,28 @@ fn env(e: &mut EnvVar) {
     }
 }
 
-pub(crate) fn probe(p: &mut Probe) {
+pub(crate) fn default_probe(p: &mut Probe) {
     fill_number(&mut p.timeout_seconds, 1);
     fill_number(&mut p.period_seconds, 10);
     fill_number(&mut p.success_threshold, 1);
     fill_number(&mut p.failure_threshold, 3);
     if let Some(get) = &mut p.http_get {
-        http_get(get);
+        default_http_get(get);
     }
     if let Some(grpc) = &mut p.grpc {
         fill(&mut grpc.service, String::new());
     }
 }
 
-fn http_get(get: &mut HTTPGetAction) {
+fn default_http_get(get: &mut HTTPGetAction) {
     fill_text(&mut get.path, "/");
     fill_text(&mut get.scheme, "HTTP");
 }
 
-fn lifecycle(hooks: &mut Lifecycle) {
+fn default_lifecycle(hooks: &mut Lifecycle) {
     for hook in [&mut hooks.post_start, &mut hooks.pre_stop].into_iter().flatten() {
         if let Some(get) = &mut hook.http_get {
-            http_get(get);
+            default_http_get(get);
         }
     }
 }

@@ -10,17 +10,17 @@ use super::Labels;
 const MAX_LABEL_VALUE: usize = 63;
 
 pub fn merge(spec: &mut PodSpec, labels: &Labels) {
-    for term in terms(spec) {
-        add(&mut term.label_selector, &term.match_label_keys, "In", labels);
-        add(&mut term.label_selector, &term.mismatch_label_keys, "NotIn", labels);
+    for term in pod_affinity_terms(spec) {
+        add_requirements(&mut term.label_selector, &term.match_label_keys, "In", labels);
+        add_requirements(&mut term.label_selector, &term.mismatch_label_keys, "NotIn", labels);
     }
     for spread in spec.topology_spread_constraints.iter_mut().flatten() {
-        add(&mut spread.label_selector, &spread.match_label_keys, "In", labels);
+        add_requirements(&mut spread.label_selector, &spread.match_label_keys, "In", labels);
     }
 }
 
 /// Returns whether [`merge`] may change the spec.
-pub(crate) fn are_used(spec: &PodSpec) -> bool {
+pub(crate) fn has_label_keys(spec: &PodSpec) -> bool {
     let have_keys = |required: &Option<Vec<PodAffinityTerm>>, preferred: &Option<Vec<WeightedPodAffinityTerm>>| {
         let mut terms = preferred.iter().flatten().map(|term| &term.pod_affinity_term).chain(required.iter().flatten());
         terms.any(|term| term.match_label_keys.is_some() || term.mismatch_label_keys.is_some())
@@ -41,7 +41,7 @@ pub(crate) fn are_used(spec: &PodSpec) -> bool {
         })
 }
 
-fn terms(spec: &mut PodSpec) -> Vec<&mut PodAffinityTerm> {
+fn pod_affinity_terms(spec: &mut PodSpec) -> Vec<&mut PodAffinityTerm> {
     let Some(affinity) = &mut spec.affinity else { return Vec::new() };
     let (mut required, mut preferred) = (Vec::new(), Vec::new());
     if let Some(of) = &mut affinity.pod_affinity {
@@ -56,7 +56,7 @@ fn terms(spec: &mut PodSpec) -> Vec<&mut PodAffinityTerm> {
     required
 }
 
-fn add(selector: &mut Option<LabelSelector>, keys: &Option<Vec<String>>, operator: &str, labels: &Labels) {
+fn add_requirements(selector: &mut Option<LabelSelector>, keys: &Option<Vec<String>>, operator: &str, labels: &Labels) {
     let Some(selector) = selector else { return };
     let same_operator = selector.match_expressions.iter().flatten().filter(|existing| existing.operator == operator);
     let existing: BTreeSet<_> = same_operator.map(|existing| (existing.key.clone(), existing.values.clone())).collect();

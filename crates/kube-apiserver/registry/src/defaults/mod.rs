@@ -56,7 +56,7 @@ pub(crate) fn zero() -> Quantity {
     Quantity("0".to_owned())
 }
 
-pub(crate) fn round<const N: usize>(lists: [&mut Option<ResourceList>; N]) {
+pub(crate) fn round_up_to_milli<const N: usize>(lists: [&mut Option<ResourceList>; N]) {
     for quantity in lists.into_iter().flatten().flat_map(|list| list.values_mut()) {
         if let Ok(amount) = quantity.0.parse::<api::quantity::Quantity>()
             && amount.round_to_milli() != amount

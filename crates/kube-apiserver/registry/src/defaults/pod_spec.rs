@@ -18,15 +18,15 @@ pub fn pod_spec(spec: &mut PodSpec) {
     fill(&mut spec.termination_grace_period_seconds, 30);
     fill_text(&mut spec.scheduler_name, "default-scheduler");
     spec.volumes.iter_mut().flatten().for_each(volume::volume);
-    containers(spec).for_each(container::container);
-    spec.ephemeral_containers.iter_mut().flatten().for_each(container::ephemeral_container);
-    spec.resources.iter_mut().for_each(container::requirements);
-    super::round([&mut spec.overhead]);
-    service_account(spec);
+    containers(spec).for_each(container::default_container);
+    spec.ephemeral_containers.iter_mut().flatten().for_each(container::default_ephemeral_container);
+    spec.resources.iter_mut().for_each(container::default_resources);
+    super::round_up_to_milli([&mut spec.overhead]);
+    sync_service_account_fields(spec);
     drop_gated(spec);
 }
 
-pub(crate) fn pod_only(spec: &mut PodSpec) {
+pub(crate) fn apply_pod_only_defaults(spec: &mut PodSpec) {
     fill(&mut spec.enable_service_links, true);
     if spec.termination_grace_period_seconds.is_some_and(|seconds| seconds < 0) {
         spec.termination_grace_period_seconds = Some(1);
@@ -62,7 +62,7 @@ fn pod_level_resources(spec: &mut PodSpec) {
 }
 
 /// `serviceAccount` is the old name of `serviceAccountName`; both are always written.
-pub fn service_account(spec: &mut PodSpec) {
+pub fn sync_service_account_fields(spec: &mut PodSpec) {
     let text = |s: &Option<String>| s.clone().filter(|s| !s.is_empty());
     let name = text(&spec.service_account_name).or_else(|| text(&spec.service_account));
     spec.service_account.clone_from(&name);
@@ -81,7 +81,7 @@ fn drop_gated(spec: &mut PodSpec) {
 }
 
 /// Copies each container's AppArmor annotation to its field, unless the pod already has that profile.
-pub fn app_armor(spec: &mut PodSpec, annotations: &Labels) {
+pub fn copy_app_armor_annotations(spec: &mut PodSpec, annotations: &Labels) {
     if spec.os.as_ref().is_some_and(|os| os.name == "windows") {
         return;
     }
@@ -121,7 +121,7 @@ mod tests {
             let container = json!({"name": "c", "image": "i", "resources": container});
             let spec = json!({"resources": pod_level, "containers": [container]});
             let mut spec: PodSpec = serde_json::from_value(spec).expect("a pod spec");
-            pod_only(&mut spec);
+            apply_pod_only_defaults(&mut spec);
             assert_eq!(json!(spec.resources), expected, "{pod_level}");
         };
         check(

@@ -19,32 +19,32 @@ pub fn volume(v: &mut Volume) {
     }
     if let Some(downward) = &mut v.downward_api {
         fill(&mut downward.default_mode, FILE_MODE);
-        downward.items.iter_mut().flatten().for_each(downward_item);
+        downward.items.iter_mut().flatten().for_each(default_downward_api_item);
     }
     if let Some(projected) = &mut v.projected {
         fill(&mut projected.default_mode, FILE_MODE);
-        projected.sources.iter_mut().flatten().for_each(projection);
+        projected.sources.iter_mut().flatten().for_each(default_projection);
     }
     if let Some(path) = &mut v.host_path {
         fill(&mut path.type_, String::new());
     }
     if let Some(template) = v.ephemeral.as_mut().and_then(|e| e.volume_claim_template.as_mut()) {
         fill(&mut template.metadata, ObjectMeta::default());
-        claim_storage(&mut template.spec);
+        default_pvc_spec(&mut template.spec);
     }
     if let Some(image) = &mut v.image {
         let policy = super::container::pull_policy_of(image.reference.as_deref().unwrap_or_default());
         fill_text(&mut image.pull_policy, policy);
     }
-    old_drivers(v);
+    default_legacy_drivers(v);
     // Upstream defaults a volume without a source to an emptyDir.
-    if sources(v).is_empty() {
+    if source_names(v).is_empty() {
         v.empty_dir = Some(Default::default());
     }
 }
 
 /// Returns the names of the sources that a volume sets, in the order of the type's fields.
-pub fn sources(v: &Volume) -> Vec<&'static str> {
+pub fn source_names(v: &Volume) -> Vec<&'static str> {
     let set = [
         (v.empty_dir.is_some(), "emptyDir"),
         (v.host_path.is_some(), "hostPath"),
@@ -80,16 +80,16 @@ pub fn sources(v: &Volume) -> Vec<&'static str> {
     set.into_iter().filter_map(|(set, name)| set.then_some(name)).collect()
 }
 
-fn projection(p: &mut VolumeProjection) {
+fn default_projection(p: &mut VolumeProjection) {
     if let Some(downward) = &mut p.downward_api {
-        downward.items.iter_mut().flatten().for_each(downward_item);
+        downward.items.iter_mut().flatten().for_each(default_downward_api_item);
     }
     if let Some(token) = &mut p.service_account_token {
         fill(&mut token.expiration_seconds, 60 * 60);
     }
 }
 
-fn downward_item(item: &mut DownwardAPIVolumeFile) {
+fn default_downward_api_item(item: &mut DownwardAPIVolumeFile) {
     if let Some(field) = &mut item.field_ref {
         fill_text(&mut field.api_version, "v1");
     }
@@ -98,14 +98,14 @@ fn downward_item(item: &mut DownwardAPIVolumeFile) {
     }
 }
 
-pub(crate) fn claim_storage(spec: &mut PersistentVolumeClaimSpec) {
+pub(crate) fn default_pvc_spec(spec: &mut PersistentVolumeClaimSpec) {
     fill(&mut spec.volume_mode, "Filesystem".to_owned());
     let resources = spec.resources.get_or_insert_default();
-    super::round([&mut resources.limits, &mut resources.requests]);
+    super::round_up_to_milli([&mut resources.limits, &mut resources.requests]);
 }
 
 /// Fills `dataSource` and `dataSourceRef` from each other, since they are equivalent within a namespace.
-pub(crate) fn data_sources(spec: &mut PersistentVolumeClaimSpec) {
+pub(crate) fn sync_data_sources(spec: &mut PersistentVolumeClaimSpec) {
     if let (Some(source), None) = (&spec.data_source, &spec.data_source_ref) {
         spec.data_source_ref = Some(k8s_openapi::api::core::v1::TypedObjectReference {
             api_group: source.api_group.clone(),
@@ -126,18 +126,18 @@ pub(crate) fn data_sources(spec: &mut PersistentVolumeClaimSpec) {
 
 /// Fills both fields if the old PVC template has both. Templates used to be stored that way, whichever field their
 /// manifest set.
-pub(crate) fn data_sources_as_before(new: &mut PersistentVolumeClaimSpec, old: &PersistentVolumeClaimSpec) {
+pub(crate) fn keep_both_data_sources(new: &mut PersistentVolumeClaimSpec, old: &PersistentVolumeClaimSpec) {
     if old.data_source.is_some() && old.data_source_ref.is_some() {
-        data_sources(new);
+        sync_data_sources(new);
     }
 }
 
-fn old_drivers(v: &mut Volume) {
+fn default_legacy_drivers(v: &mut Volume) {
     if let Some(iscsi) = &mut v.iscsi {
         fill_text(&mut iscsi.iscsi_interface, "default");
     }
     if let Some(rbd) = &mut v.rbd {
-        rados(&mut rbd.pool, &mut rbd.user, &mut rbd.keyring);
+        default_rbd(&mut rbd.pool, &mut rbd.user, &mut rbd.keyring);
     }
     if let Some(disk) = &mut v.azure_disk {
         azure_disk(disk);
@@ -149,12 +149,12 @@ fn old_drivers(v: &mut Volume) {
 }
 
 /// Defaults the volume sources of a PersistentVolume, which have their own types.
-pub fn persistent(spec: &mut PersistentVolumeSpec) {
+pub fn default_persistent_volume(spec: &mut PersistentVolumeSpec) {
     if let Some(iscsi) = &mut spec.iscsi {
         fill_text(&mut iscsi.iscsi_interface, "default");
     }
     if let Some(rbd) = &mut spec.rbd {
-        rados(&mut rbd.pool, &mut rbd.user, &mut rbd.keyring);
+        default_rbd(&mut rbd.pool, &mut rbd.user, &mut rbd.keyring);
     }
     if let Some(disk) = &mut spec.azure_disk {
         azure_disk(disk);
@@ -165,7 +165,7 @@ pub fn persistent(spec: &mut PersistentVolumeSpec) {
     }
 }
 
-fn rados(pool: &mut Option<String>, user: &mut Option<String>, keyring: &mut Option<String>) {
+fn default_rbd(pool: &mut Option<String>, user: &mut Option<String>, keyring: &mut Option<String>) {
     fill_text(pool, "rbd");
     fill_text(user, "admin");
     fill_text(keyring, "/etc/ceph/keyring");

@@ -15,7 +15,7 @@ use crate::validation::{
 const HTTPS_PORT: i32 = 443;
 const MAX_GROUP_PRIORITY: i32 = 20_000;
 const MAX_VERSION_PRIORITY: i32 = 1000;
-const STATES: &[&str] = &["True", "False", "Unknown"];
+const CONDITION_STATUSES: &[&str] = &["True", "False", "Unknown"];
 
 pub struct Rules;
 
@@ -34,7 +34,8 @@ impl Strategy for Rules {
     /// A local APIService is available from its creation.
     fn prepare_create(&self, object: &mut APIService, ctx: &Context) {
         let is_local = object.spec.as_ref().is_none_or(|spec| spec.service.is_none());
-        object.status = is_local.then(|| APIServiceStatus { conditions: Some(vec![local(ctx.now)]) });
+        object.status =
+            is_local.then(|| APIServiceStatus { conditions: Some(vec![local_available_condition(ctx.now)]) });
     }
 
     fn prepare_update(&self, new: &mut APIService, old: &APIService, ctx: &Context) {
@@ -50,10 +51,10 @@ impl Strategy for Rules {
             let why = format!("must be `spec.version+\".\"+spec.group`: {wanted:?}");
             errs.push(Error::invalid(&metadata().child("name"), name, &why));
         }
-        group_version(&of, &mut errs);
-        priorities(&of, &mut errs);
+        validate_group_version(&of, &mut errs);
+        validate_priorities(&of, &mut errs);
         match &of.service {
-            Some(service) => service_reference(&of, service, &mut errs),
+            Some(service) => validate_service_reference(&of, service, &mut errs),
             None => forbid_tls_settings(&of, &mut errs),
         }
         errs
@@ -66,14 +67,14 @@ impl Strategy for Rules {
         let mut errs = ErrorList::new();
         let conditions = new.status.as_ref().map(|status| status.conditions.clone()).unwrap_or_default();
         for (path, condition) in items(&conditions, &status().child("conditions")) {
-            supported(&condition.status, STATES, &path.child("status"), &mut errs);
+            supported(&condition.status, CONDITION_STATUSES, &path.child("status"), &mut errs);
         }
         errs
     }
 }
 
 /// Returns the Available condition of an APIService that has no Service.
-pub fn local(now: jiff::Timestamp) -> APIServiceCondition {
+pub fn local_available_condition(now: jiff::Timestamp) -> APIServiceCondition {
     APIServiceCondition {
         type_: "Available".to_owned(),
         status: "True".to_owned(),
@@ -83,7 +84,7 @@ pub fn local(now: jiff::Timestamp) -> APIServiceCondition {
     }
 }
 
-fn group_version(of: &APIServiceSpec, errs: &mut ErrorList) {
+fn validate_group_version(of: &APIServiceSpec, errs: &mut ErrorList) {
     let (group, version) = (text(&of.group), text(&of.version));
     let at = spec().child("group");
     if group.is_empty() && version != "v1" {
@@ -93,7 +94,7 @@ fn group_version(of: &APIServiceSpec, errs: &mut ErrorList) {
     check_name(version, names::dns_1035_label, &spec().child("version"), errs);
 }
 
-fn priorities(of: &APIServiceSpec, errs: &mut ErrorList) {
+fn validate_priorities(of: &APIServiceSpec, errs: &mut ErrorList) {
     for (field, given, max) in [
         ("groupPriorityMinimum", of.group_priority_minimum, MAX_GROUP_PRIORITY),
         ("versionPriority", of.version_priority, MAX_VERSION_PRIORITY),
@@ -116,7 +117,7 @@ fn forbid_tls_settings(of: &APIServiceSpec, errs: &mut ErrorList) {
     }
 }
 
-fn service_reference(of: &APIServiceSpec, service: &ServiceReference, errs: &mut ErrorList) {
+fn validate_service_reference(of: &APIServiceSpec, service: &ServiceReference, errs: &mut ErrorList) {
     let at = spec().child("service");
     required(text(&service.namespace), &at.child("namespace"), errs);
     required(text(&service.name), &at.child("name"), errs);

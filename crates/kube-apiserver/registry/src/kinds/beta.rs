@@ -7,18 +7,18 @@ use serde_json::{Error, Value};
 use super::Row;
 use crate::strategy::{Decoded, Erased, Flags};
 
-struct Beta {
+struct BetaStrategy {
     stable: &'static dyn Erased,
     stable_api_version: String,
     beta_api_version: String,
 }
 
 /// Wraps `rules`, the strategy of `stable`. Returns `None` if that kind does not exist in `version`.
-pub(super) fn of(stable: &Row, version: &str, rules: &'static dyn Erased) -> Option<&'static dyn Erased> {
+pub(super) fn beta_strategy(stable: &Row, version: &str, rules: &'static dyn Erased) -> Option<&'static dyn Erased> {
     Schemas::builtin().kind(stable.group, version, stable.kind)?;
     let [stable_api_version, beta_api_version] =
         [stable.version, version].map(|version| format!("{}/{version}", stable.group));
-    Some(Box::leak(Box::new(Beta { stable: rules, stable_api_version, beta_api_version })))
+    Some(Box::leak(Box::new(BetaStrategy { stable: rules, stable_api_version, beta_api_version })))
 }
 
 fn set_version(object: &mut Value, api_version: &str) {
@@ -27,7 +27,7 @@ fn set_version(object: &mut Value, api_version: &str) {
     }
 }
 
-impl Erased for Beta {
+impl Erased for BetaStrategy {
     fn flags(&self) -> Flags {
         Flags { independent_status: false, ..self.stable.flags() }
     }

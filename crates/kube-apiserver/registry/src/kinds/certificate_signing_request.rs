@@ -12,7 +12,7 @@ use crate::strategy::{Context, Strategy};
 use crate::validation::{Error, ErrorList, Path, json, one_of, repeated, required, signer, spec, status};
 
 const LEGACY_SIGNER: &str = "kubernetes.io/legacy-unknown";
-const MIN_SECONDS: i32 = 600;
+const MIN_EXPIRATION_SECONDS: i32 = 600;
 const USAGES: &[&str] = &[
     "any",
     "cert sign",
@@ -136,7 +136,7 @@ fn validate_spec(of: &CertificateSigningRequestSpec, errs: &mut ErrorList) {
     if let Err(why) = signer::request(&of.request.0) {
         errs.push(Error::invalid(&spec().child("request"), json(&of.request), &why));
     }
-    usages(of.usages.as_deref().unwrap_or_default(), &spec().child("usages"), errs);
+    validate_usages(of.usages.as_deref().unwrap_or_default(), &spec().child("usages"), errs);
     let path = spec().child("signerName");
     if of.signer_name == LEGACY_SIGNER {
         let detail = "the legacy signerName is not allowed via this API version";
@@ -144,13 +144,13 @@ fn validate_spec(of: &CertificateSigningRequestSpec, errs: &mut ErrorList) {
     } else {
         signer::name(&of.signer_name, &path, errs);
     }
-    if let Some(seconds) = of.expiration_seconds.filter(|seconds| *seconds < MIN_SECONDS) {
+    if let Some(seconds) = of.expiration_seconds.filter(|seconds| *seconds < MIN_EXPIRATION_SECONDS) {
         let detail = "may not specify a duration less than 600 seconds (10 minutes)";
         errs.push(Error::invalid(&spec().child("expirationSeconds"), seconds, detail));
     }
 }
 
-fn usages(usages: &[String], path: &Path, errs: &mut ErrorList) {
+fn validate_usages(usages: &[String], path: &Path, errs: &mut ErrorList) {
     if usages.is_empty() {
         errs.push(Error::required(path, ""));
     }

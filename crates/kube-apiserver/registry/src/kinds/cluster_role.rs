@@ -10,7 +10,7 @@ pub struct Rules;
 impl Strategy for Rules {
     type Object = ClusterRole;
 
-    const PREPARES: bool = false;
+    const PREPARE_CHANGES_OBJECT: bool = false;
     const ALLOW_CREATE_ON_UPDATE: bool = true;
 
     fn validate_create(&self, object: &ClusterRole, _ctx: &Context) -> ErrorList {
@@ -25,7 +25,7 @@ impl Strategy for Rules {
             for (path, s) in items(&rule.cluster_role_selectors, &path) {
                 selector::label_selector(s, &path, &mut errs);
                 if !selector::is_valid(s) {
-                    errs.push(Error::invalid_shown(&path, "null", "invalid label selector."));
+                    errs.push(Error::invalid_json(&path, "null", "invalid label selector."));
                 }
             }
         }

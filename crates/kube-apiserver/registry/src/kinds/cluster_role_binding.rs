@@ -10,7 +10,7 @@ pub struct Rules;
 impl Strategy for Rules {
     type Object = ClusterRoleBinding;
 
-    const PREPARES: bool = false;
+    const PREPARE_CHANGES_OBJECT: bool = false;
     const ALLOW_CREATE_ON_UPDATE: bool = true;
 
     fn default(&self, object: &mut ClusterRoleBinding) {
@@ -27,7 +27,7 @@ impl Strategy for Rules {
 
     fn validate_update(&self, new: &ClusterRoleBinding, old: &ClusterRoleBinding, ctx: &Context) -> ErrorList {
         let mut errs = self.validate_create(new, ctx);
-        rbac::same_ref(&new.role_ref, &old.role_ref, &mut errs);
+        rbac::immutable_role_ref(&new.role_ref, &old.role_ref, &mut errs);
         errs
     }
 }

@@ -33,21 +33,21 @@ impl Strategy for Rules {
         if !signer_name.is_empty() {
             signer::name(signer_name, &spec().child("signerName"), &mut errs);
         }
-        trust_anchors(&object.spec.trust_bundle, &mut errs);
+        validate_trust_anchors(&object.spec.trust_bundle, &mut errs);
         errs
     }
 
     fn validate_update(&self, new: &ClusterTrustBundle, old: &ClusterTrustBundle, _ctx: &Context) -> ErrorList {
         let mut errs = ErrorList::new();
         if new.spec.trust_bundle != old.spec.trust_bundle {
-            trust_anchors(&new.spec.trust_bundle, &mut errs);
+            validate_trust_anchors(&new.spec.trust_bundle, &mut errs);
         }
         immutable_text(&new.spec.signer_name, &old.spec.signer_name, &spec().child("signerName"), &mut errs);
         errs
     }
 }
 
-fn trust_anchors(pem: &str, errs: &mut ErrorList) {
+fn validate_trust_anchors(pem: &str, errs: &mut ErrorList) {
     let path = spec().child("trustBundle");
     if pem.len() > MAX_BYTES {
         return errs.push(Error::too_long(&path, MAX_BYTES));

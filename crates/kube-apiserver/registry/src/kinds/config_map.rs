@@ -14,7 +14,7 @@ pub struct Rules;
 impl Strategy for Rules {
     type Object = ConfigMap;
 
-    const PREPARES: bool = false;
+    const PREPARE_CHANGES_OBJECT: bool = false;
 
     fn validate_create(&self, object: &ConfigMap, _ctx: &Context) -> ErrorList {
         let mut errs = ErrorList::new();

@@ -10,7 +10,7 @@ pub struct Rules;
 impl Strategy for Rules {
     type Object = ControllerRevision;
 
-    const PREPARES: bool = false;
+    const PREPARE_CHANGES_OBJECT: bool = false;
 
     fn validate_create(&self, object: &ControllerRevision, _ctx: &Context) -> ErrorList {
         let mut errs = ErrorList::new();

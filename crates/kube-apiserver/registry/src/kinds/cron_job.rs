@@ -8,7 +8,7 @@ use crate::strategy::{Context, Strategy};
 use crate::validation::{Error, ErrorList, cron, maybe_non_negative, metadata, one_of, spec, text};
 
 /// A Job's name is the CronJob's name plus the scheduled minute, and must still fit into a label value.
-const MAX_NAME: usize = 52;
+const MAX_NAME_LENGTH: usize = 52;
 
 pub struct Rules;
 
@@ -41,8 +41,8 @@ impl Strategy for Rules {
     fn validate_create(&self, object: &CronJob, _ctx: &Context) -> ErrorList {
         let mut errs = ErrorList::new();
         let name = text(&object.metadata.name);
-        if name.len() > MAX_NAME {
-            let detail = format!("must be no more than {MAX_NAME} characters");
+        if name.len() > MAX_NAME_LENGTH {
+            let detail = format!("must be no more than {MAX_NAME_LENGTH} characters");
             errs.push(Error::invalid(&metadata().child("name"), name, &detail));
         }
         validate(&object.spec, false, &mut errs);
@@ -71,9 +71,9 @@ fn validate(s: &CronJobSpec, had_zone: bool, errs: &mut ErrorList) {
     if s.schedule.is_empty() {
         errs.push(Error::required(&at, ""));
     } else {
-        schedule(s, had_zone, errs);
+        validate_schedule(s, had_zone, errs);
     }
-    time_zone(s, errs);
+    validate_time_zone(s, errs);
     maybe_non_negative(s.starting_deadline_seconds, &spec().child("startingDeadlineSeconds"), errs);
     one_of(text(&s.concurrency_policy), &["Allow", "Forbid", "Replace"], &spec().child("concurrencyPolicy"), errs);
     maybe_non_negative(s.successful_jobs_history_limit, &spec().child("successfulJobsHistoryLimit"), errs);
@@ -92,11 +92,11 @@ fn validate(s: &CronJobSpec, had_zone: bool, errs: &mut ErrorList) {
         let supported = ["nil", "false"];
         errs.push(Error::not_supported(&path.child("manualSelector"), true, &supported));
     }
-    super::job::job_spec(&job, &path, errs);
+    super::job::validate_job_spec(&job, &path, errs);
 }
 
 /// Validates the schedule. It may contain a time zone only if the stored one already does.
-fn schedule(s: &CronJobSpec, had_zone: bool, errs: &mut ErrorList) {
+fn validate_schedule(s: &CronJobSpec, had_zone: bool, errs: &mut ErrorList) {
     let at = spec().child("schedule");
     if let Err(why) = cron::parse(without_zone(&s.schedule)) {
         errs.push(Error::invalid(&at, s.schedule.as_str(), &why));
@@ -118,11 +118,11 @@ fn without_zone(schedule: &str) -> &str {
 
 /// Checks a name against the bundled time zone database, which the controller uses too, so the host's files do not
 /// matter. The lookup ignores case, so the name is compared too.
-fn is_zone(name: &str) -> bool {
+fn is_time_zone(name: &str) -> bool {
     jiff::tz::TimeZoneDatabase::bundled().get(name).is_ok_and(|zone| zone.iana_name() == Some(name))
 }
 
-fn time_zone(s: &CronJobSpec, errs: &mut ErrorList) {
+fn validate_time_zone(s: &CronJobSpec, errs: &mut ErrorList) {
     let at = spec().child("timeZone");
     match s.time_zone.as_deref() {
         Some("") => errs.push(Error::invalid(&at, "", "timeZone must be nil or non-empty string")),
@@ -130,7 +130,7 @@ fn time_zone(s: &CronJobSpec, errs: &mut ErrorList) {
             let detail = "timeZone must be an explicit time zone as defined in https://www.iana.org/time-zones";
             errs.push(Error::invalid(&at, zone, detail));
         }
-        Some(zone) if !is_zone(zone) => {
+        Some(zone) if !is_time_zone(zone) => {
             errs.push(Error::invalid(&at, zone, &format!("unknown time zone {zone}")));
         }
         _ => {}

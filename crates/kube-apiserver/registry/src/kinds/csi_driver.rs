@@ -12,7 +12,7 @@ const MIN_TOKEN_SECONDS: i64 = 10 * 60;
 const MAX_TOKEN_SECONDS: i64 = 1 << 32;
 const MIN_UPDATE_SECONDS: i64 = 10;
 const LIFECYCLE_MODES: [&str; 2] = ["Persistent", "Ephemeral"];
-const GROUP_POLICIES: [&str; 3] = ["File", "None", "ReadWriteOnceWithFSType"];
+const FS_GROUP_POLICIES: [&str; 3] = ["File", "None", "ReadWriteOnceWithFSType"];
 
 pub type Rules = GatedRules<false>;
 
@@ -58,8 +58,8 @@ impl<const LIMIT_SCALING: bool> Strategy for GatedRules<LIMIT_SCALING> {
         for (_, field) in flags.iter().filter(|(flag, _)| flag.is_none()) {
             errs.push(Error::required(&spec().child(field), &format!("{field} is required")));
         }
-        supported(text(&of.fs_group_policy), &GROUP_POLICIES, &spec().child("fsGroupPolicy"), &mut errs);
-        token_requests(&of.token_requests, &spec().child("tokenRequests"), &mut errs);
+        supported(text(&of.fs_group_policy), &FS_GROUP_POLICIES, &spec().child("fsGroupPolicy"), &mut errs);
+        validate_token_requests(&of.token_requests, &spec().child("tokenRequests"), &mut errs);
         if let Some(in_secrets) = of.service_account_token_in_secrets.filter(|_| !has_token_requests(object)) {
             let detail = "serviceAccountTokenInSecrets is set but no tokenRequests are specified";
             errs.push(Error::invalid(&spec().child("serviceAccountTokenInSecrets"), in_secrets, detail));
@@ -100,7 +100,7 @@ fn has_token_requests(driver: &CSIDriver) -> bool {
     driver.spec.token_requests.as_ref().is_some_and(|requests| !requests.is_empty())
 }
 
-fn token_requests(requests: &Option<Vec<TokenRequest>>, path: &Path, errs: &mut ErrorList) {
+fn validate_token_requests(requests: &Option<Vec<TokenRequest>>, path: &Path, errs: &mut ErrorList) {
     let mut audiences = BTreeSet::new();
     for (path, request) in items(requests, path) {
         if !audiences.insert(request.audience.as_str()) {

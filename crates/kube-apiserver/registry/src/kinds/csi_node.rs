@@ -16,7 +16,7 @@ pub struct Rules;
 impl Strategy for Rules {
     type Object = CSINode;
 
-    const PREPARES: bool = false;
+    const PREPARE_CHANGES_OBJECT: bool = false;
     const ALLOW_UNCONDITIONAL_UPDATE: bool = false;
 
     fn validate_create(&self, object: &CSINode, _ctx: &Context) -> ErrorList {

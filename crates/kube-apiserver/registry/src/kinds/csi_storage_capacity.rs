@@ -12,14 +12,14 @@ pub struct Rules;
 impl Strategy for Rules {
     type Object = CSIStorageCapacity;
 
-    const PREPARES: bool = false;
+    const PREPARE_CHANGES_OBJECT: bool = false;
     const ALLOW_UNCONDITIONAL_UPDATE: bool = false;
 
     fn validate_create(&self, object: &CSIStorageCapacity, _ctx: &Context) -> ErrorList {
         let mut errs = ErrorList::new();
         let class = object.storage_class_name.as_str();
         check_name(class, names::dns_subdomain, &Path::new("storageClassName"), &mut errs);
-        amount(object.capacity.as_ref(), "capacity", &mut errs);
+        validate_amount(object.capacity.as_ref(), "capacity", &mut errs);
         if let Some(topology) = &object.node_topology {
             selector::label_selector(topology, &Path::new("nodeTopology"), &mut errs);
         }
@@ -44,7 +44,7 @@ impl Strategy for Rules {
     }
 }
 
-fn amount(quantity: Option<&Quantity>, field: &str, errs: &mut ErrorList) {
+fn validate_amount(quantity: Option<&Quantity>, field: &str, errs: &mut ErrorList) {
     let negative = |q: &&Quantity| resources::value(&q.0).is_some_and(|amount| amount.is_negative());
     if let Some(quantity) = quantity.filter(negative) {
         errs.push(Error::invalid(&Path::new(field), quantity.0.as_str(), NOT_NEGATIVE));

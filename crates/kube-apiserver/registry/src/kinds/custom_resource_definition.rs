@@ -18,7 +18,7 @@ const ESTABLISHED: &str = "Established";
 
 /// Returns the `caBundle` of the conversion webhook if it contains no certificate. Manifests often have a placeholder
 /// there, which another tool replaces.
-pub fn unusable_bundle(definition: &CustomResourceDefinition) -> Option<&ByteString> {
+pub fn placeholder_ca_bundle(definition: &CustomResourceDefinition) -> Option<&ByteString> {
     let webhook = definition.spec.conversion.as_ref()?.webhook.as_ref()?;
     let bundle = webhook.client_config.as_ref()?.ca_bundle.as_ref().filter(|bundle| !bundle.0.is_empty())?;
     let is_usable = Pem::iter_from_buffer(&bundle.0).map_while(Result::ok).any(|block| block.parse_x509().is_ok());
@@ -29,7 +29,7 @@ pub struct Rules;
 
 impl Strategy for Rules {
     type Object = CustomResourceDefinition;
-    const FRACTIONS: bool = true;
+    const HAS_FLOAT_FIELDS: bool = true;
     const PREPARE_KEEPS_SPEC: bool = true;
     const HAS_GENERATION: bool = true;
     const ALLOW_UNCONDITIONAL_UPDATE: bool = false;
@@ -41,7 +41,7 @@ impl Strategy for Rules {
         spec.versions
             .iter_mut()
             .filter_map(|version| version.schema.as_mut()?.open_api_v3_schema.as_mut())
-            .for_each(drop_zeros);
+            .for_each(drop_zero_values);
         let none = CustomResourceConversion { strategy: "None".to_owned(), webhook: None };
         spec.conversion.get_or_insert(none).webhook.take_if(|webhook| *webhook == Default::default());
         for webhook in spec.conversion.iter_mut().filter_map(|conversion| conversion.webhook.as_mut()) {
@@ -72,10 +72,10 @@ impl Strategy for Rules {
 
     fn validate_create(&self, object: &CustomResourceDefinition, _ctx: &Context) -> ErrorList {
         let mut errs = ErrorList::new();
-        crd::names::object_name(object, &mut errs);
-        crd::approval(object, &mut errs);
-        crd::spec(&object.spec, &mut errs);
-        crd::stored_versions(object, &mut errs);
+        crd::names::validate_object_name(object, &mut errs);
+        crd::validate_approval(object, &mut errs);
+        crd::validate_spec(&object.spec, &mut errs);
+        crd::validate_stored_versions(object, &mut errs);
         errs
     }
 
@@ -87,7 +87,7 @@ impl Strategy for Rules {
     ) -> ErrorList {
         let mut errs = ErrorList::new();
         if let Some(names) = new.status.as_ref().and_then(|status| status.accepted_names.as_ref()) {
-            crd::names::optional_names(names, &status().child("acceptedNames"), &mut errs);
+            crd::names::validate_optional_names(names, &status().child("acceptedNames"), &mut errs);
         }
         if ctx.status {
             return errs;
@@ -96,10 +96,10 @@ impl Strategy for Rules {
         if new.spec != old.spec {
             errs.extend(crd::changed_spec(&new.spec, &old.spec));
         }
-        crd::approval(new, &mut errs);
-        crd::stored_versions(new, &mut errs);
+        crd::validate_approval(new, &mut errs);
+        crd::validate_stored_versions(new, &mut errs);
         if is_established(old) {
-            if let Some(bundle) = unusable_bundle(new).filter(|_| unusable_bundle(old).is_none()) {
+            if let Some(bundle) = placeholder_ca_bundle(new).filter(|_| placeholder_ca_bundle(old).is_none()) {
                 let path = spec().child("conversion").child("webhookClientConfig").child("caBundle");
                 let why = "unable to load root certificates: unable to parse bytes as PEM block";
                 errs.push(Error::invalid(&path, serde_json::json!(bundle), why));
@@ -147,7 +147,7 @@ fn is_established(object: &CustomResourceDefinition) -> bool {
 
 /// Drops the zero values that Go omits. Decoding drops them too, except under `items` and `additionalProperties`, which
 /// have no schema.
-fn drop_zeros(of: &mut JSONSchemaProps) {
+fn drop_zero_values(of: &mut JSONSchemaProps) {
     for text in [&mut of.description, &mut of.title, &mut of.type_, &mut of.format, &mut of.pattern] {
         text.take_if(|text| text.is_empty());
     }
@@ -163,14 +163,14 @@ fn drop_zeros(of: &mut JSONSchemaProps) {
     of.properties.take_if(|all| all.is_empty());
     for junction in [&mut of.all_of, &mut of.any_of, &mut of.one_of] {
         junction.take_if(|all| all.is_empty());
-        junction.iter_mut().flatten().for_each(drop_zeros);
+        junction.iter_mut().flatten().for_each(drop_zero_values);
     }
-    of.properties.iter_mut().flat_map(|all| all.values_mut()).chain(of.not.as_deref_mut()).for_each(drop_zeros);
+    of.properties.iter_mut().flat_map(|all| all.values_mut()).chain(of.not.as_deref_mut()).for_each(drop_zero_values);
     if let Some(JSONSchemaPropsOrArray::Schema(items)) = &mut of.items {
-        drop_zeros(items);
+        drop_zero_values(items);
     }
     if let Some(JSONSchemaPropsOrBool::Schema(values)) = &mut of.additional_properties {
-        drop_zeros(values);
+        drop_zero_values(values);
     }
 }
 

@@ -72,7 +72,7 @@ impl Strategy for Rules {
             return errs;
         }
         validate(&new.spec, &mut errs);
-        check::same_selector(&new.spec.selector, &old.spec.selector, &mut errs);
+        check::immutable_selector(&new.spec.selector, &old.spec.selector, &mut errs);
         errs
     }
 
@@ -94,7 +94,7 @@ fn validate(s: &DaemonSetSpec, errs: &mut ErrorList) {
     check::workload(&s.selector, &s.template, "daemonset", errs);
     let path = spec().child("template");
     check::template(&s.template, &path, errs);
-    check::long_running(&s.template, "DaemonSet", &path, errs);
+    check::check_long_running(&s.template, "DaemonSet", &path, errs);
     maybe_non_negative(s.min_ready_seconds, &spec().child("minReadySeconds"), errs);
     if let Some(strategy) = &s.update_strategy {
         validate_strategy(strategy, &spec().child("updateStrategy"), errs);

@@ -16,8 +16,8 @@ impl Strategy for Rules {
     type Object = Deployment;
 
     const PREPARE_KEEPS_SPEC: bool = true;
-    const INDEPENDENT_STATUS: bool = true;
-    const PREPARES_WITHOUT_SPEC: bool = true;
+    const STATUS_INDEPENDENT_OF_SPEC: bool = true;
+    const PREPARE_UPDATE_IGNORES_SPEC: bool = true;
     const STATUS_NEEDS_SPEC: bool = false;
     const HAS_GENERATION: bool = true;
 
@@ -57,7 +57,7 @@ impl Strategy for Rules {
     fn validate_create(&self, object: &Deployment, _ctx: &Context) -> ErrorList {
         let mut errs = ErrorList::new();
         validate(&object.spec, &mut errs);
-        rollback(object, &mut errs);
+        validate_rollback_annotation(object, &mut errs);
         errs
     }
 
@@ -67,9 +67,9 @@ impl Strategy for Rules {
             validate_status(new, old, &mut errs);
             return errs;
         }
-        rollback(new, &mut errs);
+        validate_rollback_annotation(new, &mut errs);
         validate(&new.spec, &mut errs);
-        check::same_selector(&new.spec.selector, &old.spec.selector, &mut errs);
+        check::immutable_selector(&new.spec.selector, &old.spec.selector, &mut errs);
         errs
     }
 
@@ -83,7 +83,7 @@ fn validate(s: &DeploymentSpec, errs: &mut ErrorList) {
     check::workload(&s.selector, &s.template, "deployment", errs);
     let path = spec().child("template");
     check::template(&s.template, &path, errs);
-    check::long_running(&s.template, "ReplicaSet", &path, errs);
+    check::check_long_running(&s.template, "ReplicaSet", &path, errs);
     if let Some(strategy) = &s.strategy {
         validate_strategy(strategy, &spec().child("strategy"), errs);
     }
@@ -99,7 +99,7 @@ fn validate(s: &DeploymentSpec, errs: &mut ErrorList) {
 }
 
 /// Validates the rollback annotation. It used to be a field, and errors still use that field's path.
-fn rollback(object: &Deployment, errs: &mut ErrorList) {
+fn validate_rollback_annotation(object: &Deployment, errs: &mut ErrorList) {
     let annotation = object.metadata.annotations.as_ref().and_then(|all| all.get("deprecated.deployment.rollback.to"));
     // Unlike upstream, an empty annotation is kept, and one that is not a number gets 422.
     let Some(annotation) = annotation.filter(|annotation| !annotation.is_empty()) else { return };
@@ -149,7 +149,7 @@ fn validate_status(new: &Deployment, old: &Deployment, errs: &mut ErrorList) {
         maybe_non_negative(count, &status().child(name), errs);
     }
     maybe_non_negative(s.observed_generation, &status().child("observedGeneration"), errs);
-    super::replica_set::counts_are_consistent(&counts[..4], &status(), errs);
+    super::replica_set::validate_count_consistency(&counts[..4], &status(), errs);
     // An absent count equals zero, so, unlike upstream, a zero can be removed.
     if let Some(count) = was.collision_count
         && s.collision_count.unwrap_or(0) < count

@@ -10,7 +10,7 @@ pub struct Rules;
 impl Strategy for Rules {
     type Object = DeviceClass;
 
-    const PREPARES: bool = false;
+    const PREPARE_CHANGES_OBJECT: bool = false;
     const HAS_GENERATION: bool = true;
 
     fn default(&self, object: &mut DeviceClass) {
@@ -19,13 +19,13 @@ impl Strategy for Rules {
 
     fn validate_create(&self, object: &DeviceClass, _ctx: &Context) -> ErrorList {
         let mut errs = ErrorList::new();
-        device::class(&object.spec.clone().unwrap_or_default(), None, &spec(), &mut errs);
+        device::class_spec(&object.spec.clone().unwrap_or_default(), None, &spec(), &mut errs);
         errs
     }
 
     fn validate_update(&self, new: &DeviceClass, old: &DeviceClass, _ctx: &Context) -> ErrorList {
         let mut errs = ErrorList::new();
-        device::class(&new.spec.clone().unwrap_or_default(), old.spec.as_ref(), &spec(), &mut errs);
+        device::class_spec(&new.spec.clone().unwrap_or_default(), old.spec.as_ref(), &spec(), &mut errs);
         errs
     }
 }

@@ -56,7 +56,7 @@ impl Strategy for Rules {
         }
         let conditions = new.status.clone().unwrap_or_default().conditions;
         let (path, mut errs) = (status().child("conditions"), ErrorList::new());
-        condition::conditions(&conditions, &path, &mut errs);
+        condition::validate_conditions(&conditions, &path, &mut errs);
         max_items(conditions.map_or(0, |all| all.len()), MAX_CONDITIONS, &path, &mut errs);
         errs
     }

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use k8s_openapi::api::discovery::v1::{Endpoint, EndpointPort, EndpointSlice};
 
-use super::endpoints::routable;
+use super::endpoints::validate_routable_ip;
 use crate::defaults::fill;
 use crate::strategy::{Context, Strategy};
 use crate::validation::{
@@ -23,7 +23,7 @@ pub struct Rules;
 impl Strategy for Rules {
     type Object = EndpointSlice;
 
-    const PREPARES: bool = false;
+    const PREPARE_CHANGES_OBJECT: bool = false;
     const HAS_GENERATION: bool = true;
 
     fn default(&self, object: &mut EndpointSlice) {
@@ -45,9 +45,9 @@ impl Strategy for Rules {
             return errs;
         }
         for (path, e) in items(&object.endpoints, &path) {
-            endpoint(e, &object.address_type, &path, &mut errs);
+            validate_endpoint(e, &object.address_type, &path, &mut errs);
         }
-        ports(&object.ports, &Path::new("ports"), &mut errs);
+        validate_ports(&object.ports, &Path::new("ports"), &mut errs);
         errs
     }
 
@@ -64,7 +64,7 @@ impl Strategy for Rules {
     }
 }
 
-fn endpoint(e: &Endpoint, kind: &str, path: &Path, errs: &mut ErrorList) {
+fn validate_endpoint(e: &Endpoint, kind: &str, path: &Path, errs: &mut ErrorList) {
     let at = path.child("addresses");
     match e.addresses.len() {
         0 => errs.push(Error::required(&at, "must contain at least 1 address")),
@@ -72,7 +72,7 @@ fn endpoint(e: &Endpoint, kind: &str, path: &Path, errs: &mut ErrorList) {
         _ => {}
     }
     for (i, value) in e.addresses.iter().enumerate() {
-        address(value, kind, &at, i, errs);
+        validate_address(value, kind, &at, i, errs);
     }
     if let Some(node) = e.node_name.as_deref() {
         check_name(node, names::dns_subdomain, &path.child("nodeName"), errs);
@@ -82,13 +82,13 @@ fn endpoint(e: &Endpoint, kind: &str, path: &Path, errs: &mut ErrorList) {
     }
     if let Some(of) = &e.hints {
         let zones: Vec<_> = of.for_zones.iter().flatten().map(|zone| zone.name.as_str()).collect();
-        hints(&zones, names::label_value, &path.child("hints.forZones"), errs);
+        validate_hints(&zones, names::label_value, &path.child("hints.forZones"), errs);
         let nodes: Vec<_> = of.for_nodes.iter().flatten().map(|node| node.name.as_str()).collect();
-        hints(&nodes, names::dns_subdomain, &path.child("hints.forNodes"), errs);
+        validate_hints(&nodes, names::dns_subdomain, &path.child("hints.forNodes"), errs);
     }
 }
 
-fn hints(list: &[&str], rule: fn(&str) -> Vec<String>, path: &Path, errs: &mut ErrorList) {
+fn validate_hints(list: &[&str], rule: fn(&str) -> Vec<String>, path: &Path, errs: &mut ErrorList) {
     if list.len() > MAX_HINTS {
         return errs.push(Error::too_many(path, list.len(), MAX_HINTS));
     }
@@ -98,10 +98,10 @@ fn hints(list: &[&str], rule: fn(&str) -> Vec<String>, path: &Path, errs: &mut E
     repeated(list).for_each(|(i, name)| errs.push(Error::duplicate(&path.index(i).child("name"), *name)));
 }
 
-fn address(value: &str, kind: &str, list: &Path, index: usize, errs: &mut ErrorList) {
+fn validate_address(value: &str, kind: &str, list: &Path, index: usize, errs: &mut ErrorList) {
     let (path, problems) = (list.index(index), names::ip(value));
     match kind {
-        "FQDN" => domain(value, &path, errs),
+        "FQDN" => validate_domain(value, &path, errs),
         "IPv4" | "IPv6" if !problems.is_empty() => push_invalid(problems, value, &path, errs),
         "IPv4" | "IPv6" if value.contains(':') != (kind == "IPv6") => {
             errs.push(Error::invalid(list, value, &format!("must be an {kind} address")));
@@ -110,14 +110,14 @@ fn address(value: &str, kind: &str, list: &Path, index: usize, errs: &mut ErrorL
             Ok(canonical) if canonical != value => {
                 errs.push(Error::invalid(&path, value, &format!("must be in canonical form ({canonical:?})")));
             }
-            _ => routable(value, &path, errs),
+            _ => validate_routable_ip(value, &path, errs),
         },
         _ => {}
     }
 }
 
 /// Validates a domain of at least two labels, which may end with a dot.
-fn domain(value: &str, path: &Path, errs: &mut ErrorList) {
+fn validate_domain(value: &str, path: &Path, errs: &mut ErrorList) {
     if value.is_empty() {
         return errs.push(Error::required(path, ""));
     }
@@ -132,7 +132,7 @@ fn domain(value: &str, path: &Path, errs: &mut ErrorList) {
     }
 }
 
-fn ports(list: &Option<Vec<EndpointPort>>, path: &Path, errs: &mut ErrorList) {
+fn validate_ports(list: &Option<Vec<EndpointPort>>, path: &Path, errs: &mut ErrorList) {
     let count = list.as_ref().map_or(0, Vec::len);
     if count > MAX_PORTS {
         errs.push(Error::too_many(path, count, MAX_PORTS));

@@ -16,7 +16,7 @@ pub struct Rules;
 impl Strategy for Rules {
     type Object = Endpoints;
 
-    const PREPARES: bool = false;
+    const PREPARE_CHANGES_OBJECT: bool = false;
     const ALLOW_CREATE_ON_UPDATE: bool = true;
 
     fn default(&self, object: &mut Endpoints) {
@@ -34,9 +34,9 @@ impl Strategy for Rules {
             if none(&subset.addresses) && none(&subset.not_ready_addresses) {
                 errs.push(Error::required(&path, "must specify `addresses` or `notReadyAddresses`"));
             }
-            addresses(&subset.addresses, &path.child("addresses"), &mut errs);
-            addresses(&subset.not_ready_addresses, &path.child("notReadyAddresses"), &mut errs);
-            ports(&subset.ports, &path.child("ports"), &mut errs);
+            validate_addresses(&subset.addresses, &path.child("addresses"), &mut errs);
+            validate_addresses(&subset.not_ready_addresses, &path.child("notReadyAddresses"), &mut errs);
+            validate_ports(&subset.ports, &path.child("ports"), &mut errs);
         }
         errs
     }
@@ -47,25 +47,25 @@ impl Strategy for Rules {
             for (list, field) in [(&subset.addresses, "addresses"), (&subset.not_ready_addresses, "notReadyAddresses")]
             {
                 let path = path.child(field);
-                found.extend(items(list, &path).filter_map(|(at, of)| warnings::address(&of.ip, &at.child("ip"))));
+                found.extend(items(list, &path).filter_map(|(at, of)| warnings::ip_warning(&of.ip, &at.child("ip"))));
             }
         }
         found
     }
 }
 
-fn addresses(list: &Option<Vec<EndpointAddress>>, path: &Path, errs: &mut ErrorList) {
+fn validate_addresses(list: &Option<Vec<EndpointAddress>>, path: &Path, errs: &mut ErrorList) {
     for (path, address) in items(list, path) {
         check_name(&address.ip, names::ip, &path.child("ip"), errs);
         maybe_name(text(&address.hostname), names::dns_label, &path.child("hostname"), errs);
         if let Some(node) = address.node_name.as_deref() {
             check_name(node, names::dns_subdomain, &path.child("nodeName"), errs);
         }
-        routable(&address.ip, &path.child("ip"), errs);
+        validate_routable_ip(&address.ip, &path.child("ip"), errs);
     }
 }
 
-fn ports(list: &Option<Vec<EndpointPort>>, path: &Path, errs: &mut ErrorList) {
+fn validate_ports(list: &Option<Vec<EndpointPort>>, path: &Path, errs: &mut ErrorList) {
     let named = list.as_ref().is_some_and(|l| l.len() > 1);
     for (path, p) in items(list, path) {
         let name = text(&p.name);
@@ -82,7 +82,7 @@ fn ports(list: &Option<Vec<EndpointPort>>, path: &Path, errs: &mut ErrorList) {
 
 /// Rejects loopback and link-local addresses. An endpoint could otherwise be used to reach services that listen only
 /// there.
-pub(super) fn routable(value: &str, path: &Path, errs: &mut ErrorList) {
+pub(super) fn validate_routable_ip(value: &str, path: &Path, errs: &mut ErrorList) {
     let Some(ip) = gosyntax::net::ip(value) else {
         return errs.push(Error::invalid(path, value, "must be a valid IP address"));
     };

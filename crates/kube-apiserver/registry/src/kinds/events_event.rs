@@ -12,12 +12,12 @@ pub struct Rules;
 impl Strategy for Rules {
     type Object = Event;
 
-    const PREPARES: bool = false;
+    const PREPARE_CHANGES_OBJECT: bool = false;
     const ALLOW_CREATE_ON_UPDATE: bool = true;
 
     fn validate_create(&self, object: &Event, ctx: &Context) -> ErrorList {
         let mut errs = ErrorList::new();
-        common(object, ctx, &mut errs);
+        validate_core_rules(object, ctx, &mut errs);
         if object.event_time.is_none() {
             errs.push(Error::required(&Path::new("eventTime"), ""));
         }
@@ -25,7 +25,7 @@ impl Strategy for Rules {
         if !matches!(text(&object.type_), "Normal" | "Warning") {
             errs.push(Error::invalid(&Path::new("type"), "", &format!("has invalid value: {}", text(&object.type_))));
         }
-        series(object, &mut errs);
+        validate_series(object, &mut errs);
         forbid_deprecated_fields(object, &mut errs);
         errs
     }
@@ -33,8 +33,8 @@ impl Strategy for Rules {
     /// Only the series may change. Errors use the field paths of the core group.
     fn validate_update(&self, new: &Event, old: &Event, ctx: &Context) -> ErrorList {
         let mut errs = ErrorList::new();
-        common(new, ctx, &mut errs);
-        series(new, &mut errs);
+        validate_core_rules(new, ctx, &mut errs);
+        validate_series(new, &mut errs);
         let [now, was] = [new, old].map(|e| e.regarding.clone().unwrap_or_default());
         immutable(&now, &was, &Path::new("involvedObject"), &mut errs);
         let [now, was] = [new, old].map(|e| e.deprecated_source.clone().unwrap_or_default());
@@ -48,23 +48,23 @@ impl Strategy for Rules {
 }
 
 /// Applies the rules that the core group has too.
-fn common(object: &Event, ctx: &Context, errs: &mut ErrorList) {
+fn validate_core_rules(object: &Event, ctx: &Context, errs: &mut ErrorList) {
     let namespace = text(&object.metadata.namespace);
     let namespace = if namespace.is_empty() { ctx.namespace.as_str() } else { namespace };
     let involved = object.regarding.as_ref().map_or("", |r| text(&r.namespace));
-    event::involved_namespace(namespace, involved, object.event_time.is_some(), errs);
+    event::validate_involved_namespace(namespace, involved, object.event_time.is_some(), errs);
     if object.event_time.is_some() {
-        event::recorder(
+        event::validate_reporting_fields(
             "reportingController",
             text(&object.reporting_controller),
             text(&object.reporting_instance),
             errs,
         );
-        event::action_and_reason(text(&object.action), text(&object.reason), errs);
+        event::validate_action_and_reason(text(&object.action), text(&object.reason), errs);
     }
 }
 
-fn series(object: &Event, errs: &mut ErrorList) {
+fn validate_series(object: &Event, errs: &mut ErrorList) {
     if let Some(series) = &object.series
         && series.count < 2
     {

@@ -6,13 +6,13 @@ use k8s_openapi::api::flowcontrol::v1::{
 
 use crate::defaults::fill_number;
 use crate::strategy::{Context, Strategy};
-use crate::validation::admission::rules::wildcard_is_alone;
+use crate::validation::admission::rules::require_wildcard_alone;
 use crate::validation::{
     Error, ErrorList, Path, condition, items, maybe_name, names, required, shown, spec, status, supported, text,
 };
 
 const MAX_PRECEDENCE: i32 = 10_000;
-const METHODS: &[&str] = &["ByNamespace", "ByUser"];
+const DISTINGUISHER_METHODS: &[&str] = &["ByNamespace", "ByUser"];
 const SUBJECTS: &[&str] = &["Group", "ServiceAccount", "User"];
 const VERBS: &[&str] = &["create", "delete", "deletecollection", "get", "list", "patch", "proxy", "update", "watch"];
 
@@ -54,8 +54,8 @@ impl Strategy for Rules {
             errs.push(Error::invalid(&at, precedence, why));
         }
         let method = of.distinguisher_method.as_ref();
-        if let Some(method) = method.filter(|method| !METHODS.contains(&method.type_.as_str())) {
-            errs.push(shown::not_supported(&spec().child("distinguisherMethod.type"), method, METHODS));
+        if let Some(method) = method.filter(|method| !DISTINGUISHER_METHODS.contains(&method.type_.as_str())) {
+            errs.push(shown::not_supported(&spec().child("distinguisherMethod.type"), method, DISTINGUISHER_METHODS));
         }
         let level = &of.priority_level_configuration.name;
         let at = spec().child("priorityLevelConfiguration.name");
@@ -71,7 +71,7 @@ impl Strategy for Rules {
         let mut errs = self.validate_create(new, ctx);
         let conditions = new.status.iter().flat_map(|of| of.conditions.iter().flatten());
         let types: Vec<_> = conditions.map(|of| of.type_.as_str()).collect();
-        condition::types(&types, &status().child("conditions"), &mut errs);
+        condition::validate_condition_types(&types, &status().child("conditions"), &mut errs);
         errs
     }
 }
@@ -88,9 +88,9 @@ fn validate_rules(rules: &PolicyRulesWithSubjects, path: &Path, errs: &mut Error
         errs.push(Error::required(path, "at least one of resourceRules and nonResourceRules has to be non-empty"));
     }
     items(&rules.resource_rules, &path.child("resourceRules"))
-        .for_each(|(path, rule)| resource_rule(rule, &path, errs));
+        .for_each(|(path, rule)| validate_resource_rule(rule, &path, errs));
     items(&rules.non_resource_rules, &path.child("nonResourceRules"))
-        .for_each(|(path, rule)| non_resource_rule(rule, &path, errs));
+        .for_each(|(path, rule)| validate_non_resource_rule(rule, &path, errs));
 }
 
 /// Validates a subject. Exactly the field that its kind names must be set.
@@ -118,11 +118,11 @@ fn validate_subject(subject: &Subject, path: &Path, errs: &mut ErrorList) {
         }
     }
     if let Some(account) = subject.service_account.as_ref().filter(|_| subject.kind == "ServiceAccount") {
-        service_account(account, &path.child("serviceAccount"), errs);
+        validate_service_account(account, &path.child("serviceAccount"), errs);
     }
 }
 
-fn service_account(account: &ServiceAccountSubject, path: &Path, errs: &mut ErrorList) {
+fn validate_service_account(account: &ServiceAccountSubject, path: &Path, errs: &mut ErrorList) {
     if account.name != "*" {
         maybe_name(&account.name, names::dns_subdomain, &path.child("name"), errs);
     }
@@ -132,19 +132,19 @@ fn service_account(account: &ServiceAccountSubject, path: &Path, errs: &mut Erro
     maybe_name(&account.namespace, names::dns_label, &path.child("namespace"), errs);
 }
 
-fn verbs(verbs: &[String], path: &Path, errs: &mut ErrorList) {
+fn validate_verbs(verbs: &[String], path: &Path, errs: &mut ErrorList) {
     let at = path.child("verbs");
     if verbs.is_empty() {
         return errs.push(Error::required(&at, "verbs must contain at least one value"));
     }
-    wildcard_is_alone(verbs, "verbs", &at, errs);
+    require_wildcard_alone(verbs, "verbs", &at, errs);
     if verbs.iter().any(|verb| verb != "*" && !VERBS.contains(&verb.as_str())) {
         errs.push(Error::not_supported(&at, verbs.to_vec(), VERBS));
     }
 }
 
-fn resource_rule(rule: &ResourcePolicyRule, path: &Path, errs: &mut ErrorList) {
-    verbs(&rule.verbs, path, errs);
+fn validate_resource_rule(rule: &ResourcePolicyRule, path: &Path, errs: &mut ErrorList) {
+    validate_verbs(&rule.verbs, path, errs);
     let lists = [
         (&rule.api_groups, "apiGroups", "api groups", "resource rules must supply at least one api group"),
         (&rule.resources, "resources", "resources", "resource rules must supply at least one resource"),
@@ -153,14 +153,14 @@ fn resource_rule(rule: &ResourcePolicyRule, path: &Path, errs: &mut ErrorList) {
         if list.is_empty() {
             errs.push(Error::required(&path.child(field), none));
         }
-        wildcard_is_alone(list, what, &path.child(field), errs);
+        require_wildcard_alone(list, what, &path.child(field), errs);
     }
     let namespaces = rule.namespaces.as_deref().unwrap_or_default();
     if namespaces.is_empty() && rule.cluster_scope != Some(true) {
         let why = "resource rules that are not cluster scoped must supply at least one namespace";
         errs.push(Error::required(&path.child("namespaces"), why));
     }
-    wildcard_is_alone(namespaces, "namespaces", &path.child("namespaces"), errs);
+    require_wildcard_alone(namespaces, "namespaces", &path.child("namespaces"), errs);
     for (path, name) in items(&rule.namespaces, &path.child("namespaces")).filter(|(_, name)| *name != "*") {
         for why in names::dns_label(name) {
             let why = format!("each member of this list must be '*' or a DNS-1123 label; {why}");
@@ -169,13 +169,13 @@ fn resource_rule(rule: &ResourcePolicyRule, path: &Path, errs: &mut ErrorList) {
     }
 }
 
-fn non_resource_rule(rule: &NonResourcePolicyRule, path: &Path, errs: &mut ErrorList) {
-    verbs(&rule.verbs, path, errs);
+fn validate_non_resource_rule(rule: &NonResourcePolicyRule, path: &Path, errs: &mut ErrorList) {
+    validate_verbs(&rule.verbs, path, errs);
     let at = path.child("nonResourceURLs");
     if rule.non_resource_urls.is_empty() {
         errs.push(Error::required(&at, "nonResourceURLs must contain at least one value"));
     }
-    wildcard_is_alone(&rule.non_resource_urls, "non-resource URLs", &at, errs);
+    require_wildcard_alone(&rule.non_resource_urls, "non-resource URLs", &at, errs);
     for (n, url) in rule.non_resource_urls.iter().enumerate().filter(|(_, url)| *url != "*") {
         let why = match url.as_str() {
             "" => "must not be empty",

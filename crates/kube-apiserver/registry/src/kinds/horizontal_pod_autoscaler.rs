@@ -73,7 +73,7 @@ impl<const SCALE_TO_ZERO: bool, const GENERATION: bool> Strategy for GatedRules<
     }
 }
 
-pub(super) fn variant(features: Features) -> &'static dyn Erased {
+pub(super) fn strategy_for_gates(features: Features) -> &'static dyn Erased {
     match (features.is_on(Gate::HPAScaleToZero), features.is_on(Gate::HPAGeneration)) {
         (false, false) => &GatedRules::<false, false>,
         (false, true) => &GatedRules::<false, true>,
@@ -125,18 +125,18 @@ fn validate(s: &HorizontalPodAutoscalerSpec, lowest_min_replicas: i32, errs: &mu
         let detail = "must be greater than or equal to `minReplicas`";
         errs.push(Error::invalid(&spec().child("maxReplicas"), max, detail));
     }
-    scale_target(&s.scale_target_ref, &spec().child("scaleTargetRef"), errs);
+    validate_scale_target(&s.scale_target_ref, &spec().child("scaleTargetRef"), errs);
     for (path, m) in items(&s.metrics, &spec().child("metrics")) {
         metric::metric(m, &path, errs);
     }
     if let Some(behavior) = &s.behavior {
         for (rules, field) in [(&behavior.scale_up, "behavior.scaleUp"), (&behavior.scale_down, "behavior.scaleDown")] {
-            rules.iter().for_each(|rules| scaling_rules(rules, &spec().child(field), errs));
+            rules.iter().for_each(|rules| validate_scaling_rules(rules, &spec().child(field), errs));
         }
     }
 }
 
-fn scale_target(r: &CrossVersionObjectReference, path: &Path, errs: &mut ErrorList) {
+fn validate_scale_target(r: &CrossVersionObjectReference, path: &Path, errs: &mut ErrorList) {
     reference::kind_and_name(&r.kind, &r.name, path, errs);
     reference::api_version(text(&r.api_version), path, errs);
     // No other kind of the core group has a scale subresource.
@@ -146,7 +146,7 @@ fn scale_target(r: &CrossVersionObjectReference, path: &Path, errs: &mut ErrorLi
     }
 }
 
-fn scaling_rules(rules: &HPAScalingRules, path: &Path, errs: &mut ErrorList) {
+fn validate_scaling_rules(rules: &HPAScalingRules, path: &Path, errs: &mut ErrorList) {
     if let Some(seconds) = rules.stabilization_window_seconds {
         let at = path.child("stabilizationWindowSeconds");
         if seconds < 0 {
@@ -162,10 +162,10 @@ fn scaling_rules(rules: &HPAScalingRules, path: &Path, errs: &mut ErrorList) {
     if let Some(tolerance) = &rules.tolerance {
         resources::quantity("", tolerance, &path.child("tolerance"), errs);
     }
-    policies(rules, path, errs);
+    validate_policies(rules, path, errs);
 }
 
-fn policies(rules: &HPAScalingRules, path: &Path, errs: &mut ErrorList) {
+fn validate_policies(rules: &HPAScalingRules, path: &Path, errs: &mut ErrorList) {
     let at = path.child("policies");
     if rules.policies.as_ref().is_some_and(Vec::is_empty) {
         errs.push(Error::required(&at, "must specify at least one Policy"));

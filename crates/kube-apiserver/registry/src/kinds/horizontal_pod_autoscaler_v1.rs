@@ -11,7 +11,7 @@ pub struct Rules;
 impl Strategy for Rules {
     type Object = HorizontalPodAutoscaler;
 
-    const PREPARES: bool = false;
+    const PREPARE_CHANGES_OBJECT: bool = false;
 
     fn default(&self, object: &mut HorizontalPodAutoscaler) {
         fill(&mut object.spec.min_replicas, 1);

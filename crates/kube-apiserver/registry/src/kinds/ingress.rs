@@ -12,7 +12,7 @@ use crate::validation::{
 };
 use crate::warnings;
 
-const CLASS: &str = "kubernetes.io/ingress.class";
+const CLASS_ANNOTATION: &str = "kubernetes.io/ingress.class";
 const PATH_TYPES: [&str; 3] = ["Exact", "ImplementationSpecific", "Prefix"];
 const BAD_SEQUENCES: [&str; 7] = ["//", "/./", "/../", "%2f", "%2F", "/..", "/."];
 
@@ -45,7 +45,7 @@ impl Strategy for Rules {
             && annotated != named
         {
             let detail = "must match `ingressClassName` when both are specified";
-            errs.push(Error::invalid(&Path::new("annotations").child(CLASS), annotated.as_str(), detail));
+            errs.push(Error::invalid(&Path::new("annotations").child(CLASS_ANNOTATION), annotated.as_str(), detail));
         }
         errs
     }
@@ -77,7 +77,7 @@ impl Strategy for Rules {
 
 /// Returns the ingress class from the legacy annotation, and the one from the spec.
 fn classes(object: &Ingress) -> (Option<&String>, Option<&String>) {
-    let annotated = object.metadata.annotations.as_ref().and_then(|all| all.get(CLASS));
+    let annotated = object.metadata.annotations.as_ref().and_then(|all| all.get(CLASS_ANNOTATION));
     (annotated, object.spec.as_ref().and_then(|s| s.ingress_class_name.as_ref()))
 }
 
@@ -87,22 +87,22 @@ fn validate(s: &IngressSpec, errs: &mut ErrorList) {
         errs.push(Error::invalid(&spec(), json(&s.rules), "either `defaultBackend` or `rules` must be specified"));
     }
     if let Some(b) = &s.default_backend {
-        backend(b, &spec().child("defaultBackend"), errs);
+        validate_backend(b, &spec().child("defaultBackend"), errs);
     }
     for (path, rule) in items(&s.rules, &spec().child("rules")) {
-        host(text(&rule.host), &path.child("host"), errs);
+        validate_host(text(&rule.host), &path.child("host"), errs);
         let Some(http) = &rule.http else { continue };
         let path = path.child("http").child("paths");
         if http.paths.is_empty() {
             errs.push(Error::required(&path, ""));
         }
         for (i, p) in http.paths.iter().enumerate() {
-            http_path(p, &path.index(i), errs);
+            validate_http_path(p, &path.index(i), errs);
         }
     }
     for (path, tls) in items(&s.tls, &spec().child("tls")) {
         for (path, name) in items(&tls.hosts, &path.child("hosts")) {
-            check_name(name, host_name, &path, errs);
+            check_name(name, host_name_errors, &path, errs);
         }
         maybe_name(text(&tls.secret_name), names::dns_subdomain, &path.child("secretName"), errs);
     }
@@ -111,21 +111,21 @@ fn validate(s: &IngressSpec, errs: &mut ErrorList) {
     }
 }
 
-fn host(name: &str, path: &Path, errs: &mut ErrorList) {
+fn validate_host(name: &str, path: &Path, errs: &mut ErrorList) {
     if name.is_empty() {
         return;
     }
     if gosyntax::net::ip(name).is_some() {
         errs.push(Error::invalid(path, name, "must be a DNS name, not an IP address"));
     }
-    check_name(name, host_name, path, errs);
+    check_name(name, host_name_errors, path, errs);
 }
 
-fn host_name(name: &str) -> Vec<String> {
+fn host_name_errors(name: &str) -> Vec<String> {
     if name.contains('*') { names::wildcard_subdomain(name) } else { names::dns_subdomain(name) }
 }
 
-fn http_path(p: &HTTPIngressPath, path: &Path, errs: &mut ErrorList) {
+fn validate_http_path(p: &HTTPIngressPath, path: &Path, errs: &mut ErrorList) {
     let target = text(&p.path);
     match p.path_type.as_str() {
         "" => return errs.push(Error::required(&path.child("pathType"), "pathType must be specified")),
@@ -152,10 +152,10 @@ fn http_path(p: &HTTPIngressPath, path: &Path, errs: &mut ErrorList) {
         }
         other => errs.push(Error::not_supported(&path.child("pathType"), other, &PATH_TYPES)),
     }
-    backend(&p.backend, &path.child("backend"), errs);
+    validate_backend(&p.backend, &path.child("backend"), errs);
 }
 
-fn backend(b: &IngressBackend, path: &Path, errs: &mut ErrorList) {
+fn validate_backend(b: &IngressBackend, path: &Path, errs: &mut ErrorList) {
     match (&b.service, &b.resource) {
         (Some(_), Some(_)) => {
             errs.push(Error::invalid(path, "", "cannot set both resource and service backends"));

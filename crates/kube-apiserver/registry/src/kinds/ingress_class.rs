@@ -15,7 +15,7 @@ pub struct Rules;
 impl Strategy for Rules {
     type Object = IngressClass;
 
-    const PREPARES: bool = false;
+    const PREPARE_CHANGES_OBJECT: bool = false;
     const HAS_GENERATION: bool = true;
 
     fn default(&self, object: &mut IngressClass) {
@@ -32,7 +32,7 @@ impl Strategy for Rules {
         max_bytes(controller.len(), MAX_CONTROLLER_BYTES, &path, &mut errs);
         reference::domain_prefixed(controller, &path, &mut errs);
         if let Some(p) = &s.parameters {
-            parameters(p, &spec().child("parameters"), &mut errs);
+            validate_parameters(p, &spec().child("parameters"), &mut errs);
         }
         errs
     }
@@ -45,7 +45,7 @@ impl Strategy for Rules {
     }
 }
 
-fn parameters(p: &IngressClassParametersReference, path: &Path, errs: &mut ErrorList) {
+fn validate_parameters(p: &IngressClassParametersReference, path: &Path, errs: &mut ErrorList) {
     reference::group(&p.api_group, path, errs);
     reference::kind_and_name(&p.kind, &p.name, path, errs);
     let scope = text(&p.scope);

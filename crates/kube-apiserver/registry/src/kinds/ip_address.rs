@@ -12,33 +12,33 @@ pub struct Rules;
 impl Strategy for Rules {
     type Object = IPAddress;
 
-    const PREPARES: bool = false;
+    const PREPARE_CHANGES_OBJECT: bool = false;
 
     fn validate_create(&self, object: &IPAddress, _ctx: &Context) -> ErrorList {
         let mut errs = ErrorList::new();
         let name = text(&object.metadata.name);
-        maybe_name(name, address, &metadata().child("name"), &mut errs);
-        parent(&object.spec.parent_ref, &spec().child("parentRef"), &mut errs);
+        maybe_name(name, address_name_errors, &metadata().child("name"), &mut errs);
+        validate_parent(&object.spec.parent_ref, &spec().child("parentRef"), &mut errs);
         errs
     }
 
     fn validate_update(&self, new: &IPAddress, old: &IPAddress, _ctx: &Context) -> ErrorList {
         let mut errs = ErrorList::new();
-        parent(&new.spec.parent_ref, &spec().child("parentRef"), &mut errs);
+        validate_parent(&new.spec.parent_ref, &spec().child("parentRef"), &mut errs);
         immutable(&new.spec.parent_ref, &old.spec.parent_ref, &spec().child("parentRef"), &mut errs);
         errs
     }
 }
 
 /// The name must be an IP address in canonical form.
-fn address(name: &str) -> Vec<String> {
+fn address_name_errors(name: &str) -> Vec<String> {
     match name.parse::<IpAddr>() {
         Ok(address) if address.to_string() != name => vec![format!("must be in canonical form (\"{address}\")")],
         _ => names::ip(name),
     }
 }
 
-fn parent(of: &ParentReference, path: &Path, errs: &mut ErrorList) {
+fn validate_parent(of: &ParentReference, path: &Path, errs: &mut ErrorList) {
     if *of == ParentReference::default() {
         return errs.push(Error::required(path, ""));
     }

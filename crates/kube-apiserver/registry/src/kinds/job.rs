@@ -19,7 +19,7 @@ const OLD_UID_LABEL: &str = "controller-uid";
 const NAME_LABEL: &str = "batch.kubernetes.io/job-name";
 const OLD_NAME_LABEL: &str = "job-name";
 const MAX_INDEXED: i32 = 100_000;
-/// The limit on parallelism and on failed indexes, for a Job with more than `MAX_INDEXED_COMPLETIONS` completions.
+/// The limit on parallelism and on failed indexes, for a Job with more than `MAX_INDEXED` completions.
 const MAX_PARALLEL_INDEXES: i32 = 10_000;
 const MAX_MANAGER_BYTES: usize = 63;
 
@@ -60,8 +60,8 @@ impl Strategy for Rules {
     fn validate_create(&self, object: &Job, _ctx: &Context) -> ErrorList {
         let mut errs = ErrorList::new();
         let job = object.spec.clone().unwrap_or_default();
-        generated_selector(object, &job, &mut errs);
-        host_names(text(&object.metadata.name), &job, &mut errs);
+        validate_generated_selector(object, &job, &mut errs);
+        validate_host_names(text(&object.metadata.name), &job, &mut errs);
         validate(&job, &mut errs);
         errs
     }
@@ -73,11 +73,11 @@ impl Strategy for Rules {
             return errs;
         }
         let (now, was) = (new.spec.clone().unwrap_or_default(), old.spec.clone().unwrap_or_default());
-        generated_selector(new, &now, &mut errs);
+        validate_generated_selector(new, &now, &mut errs);
         validate(&now, &mut errs);
-        completions(&now, &was, &mut errs);
+        validate_completions_update(&now, &was, &mut errs);
         immutable(&now.selector, &was.selector, &spec().child("selector"), &mut errs);
-        pod_template(&now, old, &mut errs);
+        validate_template_update(&now, old, &mut errs);
         immutable(&now.completion_mode, &was.completion_mode, &spec().child("completionMode"), &mut errs);
         immutable(&now.pod_failure_policy, &was.pod_failure_policy, &spec().child("podFailurePolicy"), &mut errs);
         let per_index = spec().child("backoffLimitPerIndex");
@@ -156,7 +156,7 @@ fn generate_selector(object: &mut Job) {
     selector.match_labels.get_or_insert_default().entry(UID_LABEL.to_owned()).or_insert(uid);
 }
 
-fn generated_selector(object: &Job, job: &JobSpec, errs: &mut ErrorList) {
+fn validate_generated_selector(object: &Job, job: &JobSpec, errs: &mut ErrorList) {
     let (name, uid) = (text(&object.metadata.name), text(&object.metadata.uid));
     if uid.is_empty() || job.selector.is_none() || job.manual_selector == Some(true) {
         return;
@@ -179,7 +179,7 @@ fn generated_selector(object: &Job, job: &JobSpec, errs: &mut ErrorList) {
 }
 
 /// The pods of an indexed Job use its name and their index as their hostname, which must be valid.
-fn host_names(name: &str, job: &JobSpec, errs: &mut ErrorList) {
+fn validate_host_names(name: &str, job: &JobSpec, errs: &mut ErrorList) {
     let Some(count) = job.completions.filter(|n| *n > 0 && text(&job.completion_mode) == "Indexed") else { return };
     let longest = format!("{name}-{}", count - 1);
     if !names::dns_label(&longest).is_empty() {
@@ -190,7 +190,7 @@ fn host_names(name: &str, job: &JobSpec, errs: &mut ErrorList) {
 
 fn validate(job: &JobSpec, errs: &mut ErrorList) {
     let path = spec();
-    job_spec(job, &path, errs);
+    validate_job_spec(job, &path, errs);
     match &job.selector {
         None => {
             errs.push(Error::required(&path.child("selector"), ""));
@@ -206,7 +206,7 @@ fn validate(job: &JobSpec, errs: &mut ErrorList) {
 }
 
 /// Validates the fields that a Job and a CronJob's template share.
-pub(super) fn job_spec(job: &JobSpec, path: &Path, errs: &mut ErrorList) {
+pub(super) fn validate_job_spec(job: &JobSpec, path: &Path, errs: &mut ErrorList) {
     let numbers = [
         (job.parallelism.map(i64::from), "parallelism"),
         (job.completions.map(i64::from), "completions"),
@@ -219,17 +219,17 @@ pub(super) fn job_spec(job: &JobSpec, path: &Path, errs: &mut ErrorList) {
     for (number, name) in numbers {
         maybe_non_negative(number, &path.child(name), errs);
     }
-    indexes(job, path, errs);
+    validate_completion_mode(job, path, errs);
     if let Some(manager) = &job.managed_by {
         reference::domain_prefixed(manager, &path.child("managedBy"), errs);
         max_bytes(manager.len(), MAX_MANAGER_BYTES, &path.child("managedBy"), errs);
     }
     job_policy::policies(job, path, errs);
     check::template(&job.template, &path.child("template"), errs);
-    restart_policy(job, &path.child("template.spec.restartPolicy"), errs);
+    validate_restart_policy(job, &path.child("template.spec.restartPolicy"), errs);
 }
 
-fn restart_policy(job: &JobSpec, path: &Path, errs: &mut ErrorList) {
+fn validate_restart_policy(job: &JobSpec, path: &Path, errs: &mut ErrorList) {
     match job.template.spec.as_ref().map_or("", |s| text(&s.restart_policy)) {
         "" | "Always" => errs.push(Error::required(path, "valid values: \"OnFailure\", \"Never\"")),
         "OnFailure" if job.pod_failure_policy.is_some() => {
@@ -240,7 +240,7 @@ fn restart_policy(job: &JobSpec, path: &Path, errs: &mut ErrorList) {
     }
 }
 
-fn failed_indexes(job: &JobSpec, path: &Path, errs: &mut ErrorList) {
+fn validate_failed_indexes(job: &JobSpec, path: &Path, errs: &mut ErrorList) {
     let Some(max) = job.max_failed_indexes else { return };
     if job.completions.is_some_and(|all| max > all) {
         errs.push(Error::invalid(path, max, "must be less than or equal to completions"));
@@ -252,7 +252,7 @@ fn failed_indexes(job: &JobSpec, path: &Path, errs: &mut ErrorList) {
 
 /// Limits large indexed Jobs. The status lists the finished indexes, and must fit into the object however fragmented
 /// they are.
-fn large_indexed_job(job: &JobSpec, path: &Path, errs: &mut ErrorList) {
+fn validate_large_indexed_job(job: &JobSpec, path: &Path, errs: &mut ErrorList) {
     if job.completions <= Some(MAX_INDEXED) || job.backoff_limit_per_index.is_none() {
         return;
     }
@@ -271,14 +271,14 @@ fn large_indexed_job(job: &JobSpec, path: &Path, errs: &mut ErrorList) {
     }
 }
 
-fn indexes(job: &JobSpec, path: &Path, errs: &mut ErrorList) {
+fn validate_completion_mode(job: &JobSpec, path: &Path, errs: &mut ErrorList) {
     let mode = text(&job.completion_mode);
     absent_or_one_of(&job.completion_mode, &["NonIndexed", "Indexed"], &path.child("completionMode"), errs);
     if job.max_failed_indexes.is_some() && job.backoff_limit_per_index.is_none() {
         errs.push(Error::required(&path.child("backoffLimitPerIndex"), "when maxFailedIndexes is specified"));
     }
     if mode == "Indexed" {
-        failed_indexes(job, &path.child("maxFailedIndexes"), errs);
+        validate_failed_indexes(job, &path.child("maxFailedIndexes"), errs);
         if job.completions.is_none() {
             errs.push(Error::required(&path.child("completions"), "when completion mode is Indexed"));
         }
@@ -286,7 +286,7 @@ fn indexes(job: &JobSpec, path: &Path, errs: &mut ErrorList) {
             let detail = format!("must be less than or equal to {MAX_INDEXED} when completion mode is Indexed");
             errs.push(Error::invalid(&path.child("parallelism"), n, &detail));
         }
-        large_indexed_job(job, path, errs);
+        validate_large_indexed_job(job, path, errs);
     } else if job.completion_mode.is_none() || mode == "NonIndexed" {
         for (limit, field) in
             [(job.backoff_limit_per_index, "backoffLimitPerIndex"), (job.max_failed_indexes, "maxFailedIndexes")]
@@ -299,7 +299,7 @@ fn indexes(job: &JobSpec, path: &Path, errs: &mut ErrorList) {
 }
 
 /// Only an indexed Job can change `completions`, and only together with `parallelism`.
-fn completions(now: &JobSpec, was: &JobSpec, errs: &mut ErrorList) {
+fn validate_completions_update(now: &JobSpec, was: &JobSpec, errs: &mut ErrorList) {
     let path = spec().child("completions");
     let indexed = text(&was.completion_mode) == "Indexed";
     if now.completions == was.completions || (indexed && now.completions.is_none()) {
@@ -314,7 +314,7 @@ fn completions(now: &JobSpec, was: &JobSpec, errs: &mut ErrorList) {
 }
 
 /// While a Job is suspended and has no pods, the scheduling constraints and resources of its template may change.
-fn pod_template(now: &JobSpec, old: &Job, errs: &mut ErrorList) {
+fn validate_template_update(now: &JobSpec, old: &Job, errs: &mut ErrorList) {
     let was = old.spec.clone().unwrap_or_default();
     let status = old.status.clone().unwrap_or_default();
     let is_idle = status.active.unwrap_or(0) == 0

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use k8s_openapi::api::core::v1::{LimitRange, LimitRangeItem, LimitRangeSpec};
 
-use crate::defaults::{fill_list, fill_text, round};
+use crate::defaults::{fill_list, fill_text, round_up_to_milli};
 use crate::strategy::{Context, Strategy};
 use crate::validation::resources::{self, ResourceList};
 use crate::validation::{Error, ErrorList, Path, check_name, names, spec, text};
@@ -19,8 +19,8 @@ impl Strategy for Rules {
 
     fn default(&self, object: &mut LimitRange) {
         for item in &mut object.spec.get_or_insert_with(LimitRangeSpec::default).limits {
-            round([&mut item.max, &mut item.min, &mut item.max_limit_request_ratio]);
-            round([&mut item.default, &mut item.default_request]);
+            round_up_to_milli([&mut item.max, &mut item.min, &mut item.max_limit_request_ratio]);
+            round_up_to_milli([&mut item.default, &mut item.default_request]);
             if item.type_ == "Container" {
                 container_defaults(item);
             }
@@ -78,15 +78,15 @@ fn validate(item: &LimitRangeItem, path: &Path, errs: &mut ErrorList) {
             }
         }
     }
-    ordered(item, path, errs);
-    ratios(item, &path.child("maxLimitRequestRatio"), errs);
-    by_type(item, path, errs);
-    not_overcommitted(item, &path.child("defaultRequest"), errs);
+    validate_bounds_order(item, path, errs);
+    validate_ratios(item, &path.child("maxLimitRequestRatio"), errs);
+    validate_by_type(item, path, errs);
+    validate_no_overcommit(item, &path.child("defaultRequest"), errs);
 }
 
 /// For resources that cannot be overcommitted, the default request must equal the default limit. Otherwise every pod
 /// that gets them would be rejected.
-fn not_overcommitted(item: &LimitRangeItem, path: &Path, errs: &mut ErrorList) {
+fn validate_no_overcommit(item: &LimitRangeItem, path: &Path, errs: &mut ErrorList) {
     for (name, request) in item.default_request.iter().flatten().filter(|(name, _)| !resources::may_overcommit(name)) {
         let Some(limit) = item.default.as_ref().and_then(|limits| limits.get(name)) else { continue };
         if resources::value(&limit.0) != resources::value(&request.0) {
@@ -97,7 +97,7 @@ fn not_overcommitted(item: &LimitRangeItem, path: &Path, errs: &mut ErrorList) {
     }
 }
 
-fn by_type(item: &LimitRangeItem, path: &Path, errs: &mut ErrorList) {
+fn validate_by_type(item: &LimitRangeItem, path: &Path, errs: &mut ErrorList) {
     match item.type_.as_str() {
         "PersistentVolumeClaim" if !item.min.iter().chain(&item.max).any(|list| list.contains_key("storage")) => {
             let detail = "either minimum or maximum storage value is required, but neither was provided";
@@ -111,7 +111,7 @@ fn by_type(item: &LimitRangeItem, path: &Path, errs: &mut ErrorList) {
     }
 }
 
-fn ratios(item: &LimitRangeItem, path: &Path, errs: &mut ErrorList) {
+fn validate_ratios(item: &LimitRangeItem, path: &Path, errs: &mut ErrorList) {
     for (name, given) in item.max_limit_request_ratio.iter().flatten() {
         // Divide whole thousandths, so that 300m / 100m is exactly 3.
         let milli =
@@ -127,7 +127,7 @@ fn ratios(item: &LimitRangeItem, path: &Path, errs: &mut ErrorList) {
 }
 
 /// Checks that no lower bound exceeds an upper one.
-fn ordered(item: &LimitRangeItem, path: &Path, errs: &mut ErrorList) {
+fn validate_bounds_order(item: &LimitRangeItem, path: &Path, errs: &mut ErrorList) {
     // The last two columns are the field that the error names, and whether it shows the upper bound.
     let pairs = [
         (&item.min, "min", &item.max, "max", "min", false),

@@ -75,7 +75,7 @@ use std::sync::{LazyLock, Mutex, PoisonError};
 use features::Features;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 
-use crate::gated::Gated;
+use crate::gated::GatedStrategy;
 use crate::strategy::{Context, Erased};
 
 /// A built-in kind and its strategy.
@@ -107,18 +107,18 @@ pub fn strategy_for(features: Features, group: &str, version: &str, kind: &str) 
     let stored_version = if is_beta { "v1" } else { version };
     let row = TABLE.iter().find(|row| (row.group, row.version, row.kind) == (group, stored_version, kind))?;
     let build = || -> Option<&'static dyn Erased> {
-        let rules = Box::leak(Box::new(Gated::new(features, row.kind, variant(features, row))));
-        if is_beta { beta::of(row, version, rules) } else { Some(rules) }
+        let rules = Box::leak(Box::new(GatedStrategy::new(features, row.kind, strategy_for_gates(features, row))));
+        if is_beta { beta::beta_strategy(row, version, rules) } else { Some(rules) }
     };
     let key = (features, [group, version, kind].map(str::to_owned));
     *BUILT.lock().unwrap_or_else(PoisonError::into_inner).entry(key).or_insert_with(build)
 }
 
 /// Returns the rules of a kind whose defaults or validation depend on the version or a gate.
-fn variant(features: Features, row: &Row) -> &'static dyn Erased {
+fn strategy_for_gates(features: Features, row: &Row) -> &'static dyn Erased {
     match row.kind {
         "CSIDriver" if features.is_on(features::Gate::VolumeLimitScaling) => &csi_driver::GatedRules::<true>,
-        "HorizontalPodAutoscaler" if row.version == "v2" => horizontal_pod_autoscaler::variant(features),
+        "HorizontalPodAutoscaler" if row.version == "v2" => horizontal_pod_autoscaler::strategy_for_gates(features),
         _ => row.strategy,
     }
 }

@@ -6,7 +6,7 @@ use schema::cel::{ResultType, Scope};
 use crate::defaults::fill;
 use crate::strategy::{Context, Strategy};
 use crate::validation::admission::{
-    Environment, FAILURE_POLICIES, REINVOCATION_POLICIES, conditions, expression, matching, policy,
+    Environment, FAILURE_POLICIES, REINVOCATION_POLICIES, expression, matching, policy, validate_conditions,
 };
 use crate::validation::{Error, ErrorList, Path, items, one_of, spec, text};
 
@@ -18,7 +18,7 @@ pub struct Rules;
 impl Strategy for Rules {
     type Object = MutatingAdmissionPolicy;
 
-    const PREPARES: bool = false;
+    const PREPARE_CHANGES_OBJECT: bool = false;
     const HAS_GENERATION: bool = true;
     const ALLOW_UNCONDITIONAL_UPDATE: bool = false;
 
@@ -37,10 +37,10 @@ impl Strategy for Rules {
 
 fn validate(of: &MutatingAdmissionPolicySpec, errs: &mut ErrorList) {
     one_of(text(&of.failure_policy), FAILURE_POLICIES, &spec().child("failurePolicy"), errs);
-    of.param_kind.iter().for_each(|kind| policy::param_kind(kind, &spec().child("paramKind"), errs));
+    of.param_kind.iter().for_each(|kind| policy::validate_param_kind(kind, &spec().child("paramKind"), errs));
     matching::constraints(&of.match_constraints, &spec().child("matchConstraints"), matching::check_mutable, errs);
     let conditional = Scope { params: of.param_kind.is_some(), ..Scope::default() };
-    conditions(&of.match_conditions, conditional, &spec().child("matchConditions"), errs);
+    validate_conditions(&of.match_conditions, conditional, &spec().child("matchConditions"), errs);
     let scope = Scope { variables: true, ..conditional };
     let env = &mut policy::variables(&of.variables, scope, &spec().child("variables"), errs);
     let mutations = spec().child("mutations");
@@ -48,12 +48,12 @@ fn validate(of: &MutatingAdmissionPolicySpec, errs: &mut ErrorList) {
         errs.push(Error::required(&mutations, "mutations must contain at least one item"));
     }
     env.scope.makes_objects = true;
-    items(&of.mutations, &mutations).for_each(|(path, one)| mutation(one, env, &path, errs));
+    items(&of.mutations, &mutations).for_each(|(path, one)| validate_mutation(one, env, &path, errs));
     let reinvocation = text(&of.reinvocation_policy);
     one_of(reinvocation, REINVOCATION_POLICIES, &spec().child("reinvocationPolicy"), errs);
 }
 
-fn mutation(of: &Mutation, env: &Environment, path: &Path, errs: &mut ErrorList) {
+fn validate_mutation(of: &Mutation, env: &Environment, path: &Path, errs: &mut ErrorList) {
     let (patch, configuration) = (path.child("jsonPatch"), path.child("applyConfiguration"));
     one_of(&of.patch_type, &[CONFIGURATION, PATCH], &path.child("patchType"), errs);
     let (given, at, other, other_at) = match of.patch_type.as_str() {

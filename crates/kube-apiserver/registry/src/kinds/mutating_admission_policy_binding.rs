@@ -11,7 +11,7 @@ pub struct Rules;
 impl Strategy for Rules {
     type Object = MutatingAdmissionPolicyBinding;
 
-    const PREPARES: bool = false;
+    const PREPARE_CHANGES_OBJECT: bool = false;
     const HAS_GENERATION: bool = true;
     const ALLOW_UNCONDITIONAL_UPDATE: bool = false;
 
@@ -23,7 +23,7 @@ impl Strategy for Rules {
         let mut errs = ErrorList::new();
         let of = object.spec.clone().unwrap_or_default();
         required_name(text(&of.policy_name), names::dns_subdomain, &spec().child("policyName"), &mut errs);
-        of.param_ref.iter().for_each(|given| policy::param_ref(given, &spec().child("paramRef"), &mut errs));
+        of.param_ref.iter().for_each(|given| policy::validate_param_ref(given, &spec().child("paramRef"), &mut errs));
         let path = spec().child("matchResources");
         of.match_resources.iter().for_each(|given| matching::check_mutable(given, &path, &mut errs));
         errs

@@ -11,7 +11,7 @@ pub struct Rules;
 impl Strategy for Rules {
     type Object = MutatingWebhookConfiguration;
 
-    const PREPARES: bool = false;
+    const PREPARE_CHANGES_OBJECT: bool = false;
     const HAS_GENERATION: bool = true;
     const ALLOW_UNCONDITIONAL_UPDATE: bool = false;
 
@@ -24,7 +24,7 @@ impl Strategy for Rules {
 
     fn validate_create(&self, object: &MutatingWebhookConfiguration, _ctx: &Context) -> ErrorList {
         let mut errs = ErrorList::new();
-        webhook::webhooks(object.webhooks.as_deref().unwrap_or_default(), &mut errs);
+        webhook::validate_webhooks(object.webhooks.as_deref().unwrap_or_default(), &mut errs);
         errs
     }
 }

@@ -17,7 +17,7 @@ pub struct Rules;
 impl Strategy for Rules {
     type Object = NetworkPolicy;
 
-    const PREPARES: bool = false;
+    const PREPARE_CHANGES_OBJECT: bool = false;
     const HAS_GENERATION: bool = true;
 
     fn default(&self, object: &mut NetworkPolicy) {
@@ -64,12 +64,12 @@ fn validate(s: &NetworkPolicySpec, errs: &mut ErrorList) {
         selector::label_selector(selector, &spec().child("podSelector"), errs);
     }
     for (path, rule) in items(&s.ingress, &spec().child("ingress")) {
-        ports(&rule.ports, &path.child("ports"), errs);
-        peers(&rule.from, &path.child("from"), errs);
+        validate_ports(&rule.ports, &path.child("ports"), errs);
+        validate_peers(&rule.from, &path.child("from"), errs);
     }
     for (path, rule) in items(&s.egress, &spec().child("egress")) {
-        ports(&rule.ports, &path.child("ports"), errs);
-        peers(&rule.to, &path.child("to"), errs);
+        validate_ports(&rule.ports, &path.child("ports"), errs);
+        validate_peers(&rule.to, &path.child("to"), errs);
     }
     let path = spec().child("policyTypes");
     if s.policy_types.as_ref().is_some_and(|t| t.len() > 2) {
@@ -81,7 +81,7 @@ fn validate(s: &NetworkPolicySpec, errs: &mut ErrorList) {
     }
 }
 
-fn ports(list: &Option<Vec<NetworkPolicyPort>>, path: &Path, errs: &mut ErrorList) {
+fn validate_ports(list: &Option<Vec<NetworkPolicyPort>>, path: &Path, errs: &mut ErrorList) {
     for (path, p) in items(list, path) {
         absent_or_one_of(&p.protocol, &["TCP", "UDP", "SCTP"], &path.child("protocol"), errs);
         if let Some(port) = &p.port {
@@ -103,7 +103,7 @@ fn ports(list: &Option<Vec<NetworkPolicyPort>>, path: &Path, errs: &mut ErrorLis
     }
 }
 
-fn peers(list: &Option<Vec<NetworkPolicyPeer>>, path: &Path, errs: &mut ErrorList) {
+fn validate_peers(list: &Option<Vec<NetworkPolicyPeer>>, path: &Path, errs: &mut ErrorList) {
     for (path, peer) in items(list, path) {
         let selects = peer.pod_selector.is_some() || peer.namespace_selector.is_some();
         if let Some(s) = &peer.pod_selector {
@@ -113,7 +113,7 @@ fn peers(list: &Option<Vec<NetworkPolicyPeer>>, path: &Path, errs: &mut ErrorLis
             selector::label_selector(s, &path.child("namespaceSelector"), errs);
         }
         if let Some(block) = &peer.ip_block {
-            ip_block(block, &path.child("ipBlock"), errs);
+            validate_ip_block(block, &path.child("ipBlock"), errs);
         }
         if !selects && peer.ip_block.is_none() {
             errs.push(Error::required(&path, "must specify a peer"));
@@ -124,7 +124,7 @@ fn peers(list: &Option<Vec<NetworkPolicyPeer>>, path: &Path, errs: &mut ErrorLis
     }
 }
 
-fn ip_block(block: &IPBlock, path: &Path, errs: &mut ErrorList) {
+fn validate_ip_block(block: &IPBlock, path: &Path, errs: &mut ErrorList) {
     if block.cidr.is_empty() {
         errs.push(Error::required(&path.child("cidr"), ""));
         return;

@@ -4,7 +4,7 @@ use k8s_openapi::api::core::v1::{Node, NodeSpec, NodeStatus};
 use serde_json::{Map, Value};
 
 use super::{keeps_spec_or_status, reset_spec_or_status};
-use crate::defaults::round;
+use crate::defaults::round_up_to_milli;
 use crate::strategy::{Context, Strategy};
 use crate::validation::{
     Error, ErrorList, Path, check_name, items, json, names, repeated, resources, scheduling, shown, spec, status, text,
@@ -28,7 +28,7 @@ impl Strategy for Rules {
             _ => {}
         }
         let status = object.status.get_or_insert_with(NodeStatus::default);
-        round([&mut status.capacity, &mut status.allocatable]);
+        round_up_to_milli([&mut status.capacity, &mut status.allocatable]);
         if status.allocatable.is_none() {
             status.allocatable.clone_from(&status.capacity);
         }
@@ -62,13 +62,13 @@ impl Strategy for Rules {
             errs.push(shown::duplicate(&status().child("addresses").index(i), addresses[i], ""));
         }
         if ctx.status {
-            annotations(new, &mut errs);
-            features(new, &mut errs);
-            capacity(new, &mut errs);
+            validate_annotations(new, &mut errs);
+            validate_declared_features(new, &mut errs);
+            validate_capacity(new, &mut errs);
             return errs;
         }
         validate(new, &mut errs);
-        write_once_fields(new, old, &mut errs);
+        validate_write_once_fields(new, old, &mut errs);
         errs
     }
 
@@ -89,7 +89,7 @@ fn drop_config_source(node: &mut Node) {
 }
 
 /// Validates the `preferAvoidPods` annotation. No scheduler uses it any more, but its format is still checked.
-fn avoid_pods(json: &str, errs: &mut ErrorList) {
+fn validate_avoid_pods(json: &str, errs: &mut ErrorList) {
     let path = Path::new("metadata.annotations");
     let read = serde_json::from_str::<Option<Map<String, Value>>>(if json.is_empty() { "null" } else { json });
     let all = match read {
@@ -110,7 +110,7 @@ fn avoid_pods(json: &str, errs: &mut ErrorList) {
     }
 }
 
-fn annotations(object: &Node, errs: &mut ErrorList) {
+fn validate_annotations(object: &Node, errs: &mut ErrorList) {
     const TAINTS: &str = "scheduler.alpha.kubernetes.io/taints";
     if let Some(json) = object.metadata.annotations.as_ref().and_then(|all| all.get(TAINTS)) {
         let path = Path::new("metadata.annotations");
@@ -121,13 +121,13 @@ fn annotations(object: &Node, errs: &mut ErrorList) {
         );
     }
     if let Some(json) = object.metadata.annotations.as_ref().and_then(|all| all.get(PREFER_AVOID_PODS)) {
-        avoid_pods(json, errs);
+        validate_avoid_pods(json, errs);
     }
 }
 
 fn validate(object: &Node, errs: &mut ErrorList) {
-    annotations(object, errs);
-    features(object, errs);
+    validate_annotations(object, errs);
+    validate_declared_features(object, errs);
     let Some(node) = &object.spec else { return };
     scheduling::taints(&node.taints, &Path::new("metadata").child("taints"), errs);
     for (path, cidr) in items(&node.pod_cidrs, &spec().child("podCIDRs")) {
@@ -137,10 +137,10 @@ fn validate(object: &Node, errs: &mut ErrorList) {
         let detail = "may specify no more than one CIDR for each IP family";
         errs.push(Error::invalid(&spec().child("podCIDRs"), json(&node.pod_cidrs), detail));
     }
-    capacity(object, errs);
+    validate_capacity(object, errs);
 }
 
-fn features(object: &Node, errs: &mut ErrorList) {
+fn validate_declared_features(object: &Node, errs: &mut ErrorList) {
     let all = object.status.as_ref().and_then(|of| of.declared_features.as_deref()).unwrap_or_default();
     let at = |i: usize| status().child("declaredFeatures").index(i);
     for (i, name) in all.iter().enumerate() {
@@ -168,7 +168,7 @@ fn feature_name_error(feature: &str) -> Option<String> {
     (!fits).then(|| FORMAT.to_owned())
 }
 
-fn capacity(object: &Node, errs: &mut ErrorList) {
+fn validate_capacity(object: &Node, errs: &mut ErrorList) {
     let Some(node) = &object.status else { return };
     if let Some(swap) = node.node_info.as_ref().and_then(|of| of.swap.as_ref()?.capacity).filter(|bytes| *bytes < 0) {
         errs.push(Error::invalid(&Path::new("metadata.nodeSwapStatus.capacity"), swap, "must be greater than zero"));
@@ -180,7 +180,7 @@ fn capacity(object: &Node, errs: &mut ErrorList) {
     }
 }
 
-fn write_once_fields(new: &Node, old: &Node, errs: &mut ErrorList) {
+fn validate_write_once_fields(new: &Node, old: &Node, errs: &mut ErrorList) {
     let (new, old) = (new.spec.clone().unwrap_or_default(), old.spec.clone().unwrap_or_default());
     if old.pod_cidrs.as_ref().is_some_and(|c| !c.is_empty()) && new.pod_cidrs != old.pod_cidrs {
         let detail = "node updates may not change podCIDR except from \"\" to valid";

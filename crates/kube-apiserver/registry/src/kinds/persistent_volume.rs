@@ -6,7 +6,7 @@ use k8s_openapi::api::core::v1::{
 };
 
 use super::reset_spec_or_status;
-use crate::defaults::{fill, fill_text, round};
+use crate::defaults::{fill, fill_text, round_up_to_milli};
 use crate::strategy::{Context, Strategy};
 use crate::validation::volume_claim::{access_modes, positive};
 use crate::validation::{
@@ -33,8 +33,8 @@ impl Strategy for Rules {
         let spec = object.spec.get_or_insert_with(PersistentVolumeSpec::default);
         fill_text(&mut spec.persistent_volume_reclaim_policy, "Retain");
         fill(&mut spec.volume_mode, "Filesystem".to_owned());
-        round([&mut spec.capacity]);
-        crate::defaults::volume::persistent(spec);
+        round_up_to_milli([&mut spec.capacity]);
+        crate::defaults::volume::default_persistent_volume(spec);
         if let Some(path) = &mut spec.host_path {
             fill(&mut path.type_, String::new());
         }
@@ -65,8 +65,8 @@ impl Strategy for Rules {
     fn validate_create(&self, object: &PersistentVolume, _ctx: &Context) -> ErrorList {
         let mut errs = ErrorList::new();
         validate(&object.spec.clone().unwrap_or_default(), &mut errs);
-        old_options(object, &mut errs);
-        iscsi_interface(object, &mut errs);
+        validate_mount_options_annotation(object, &mut errs);
+        validate_iscsi_interface(object, &mut errs);
         errs
     }
 
@@ -75,7 +75,7 @@ impl Strategy for Rules {
         if ctx.status {
             return errs;
         }
-        old_options(new, &mut errs);
+        validate_mount_options_annotation(new, &mut errs);
         let (new, mut old) = (new.spec.clone().unwrap_or_default(), old.spec.clone().unwrap_or_default());
         validate(&new, &mut errs);
         // The expansion Secret may be added later, because a driver can gain that capability after it has created
@@ -85,16 +85,16 @@ impl Strategy for Rules {
         {
             was.controller_expand_secret_ref.clone_from(&now.controller_expand_secret_ref);
         }
-        if source(&new) != source(&old) {
+        if source_fields(&new) != source_fields(&old) {
             let detail = "spec.persistentvolumesource is immutable after creation";
-            errs.push(shown::changed(&spec().child("persistentvolumesource"), detail, &new, &old));
+            errs.push(shown::forbidden_with_diff(&spec().child("persistentvolumesource"), detail, &new, &old));
         }
         crate::validation::immutable(&new.volume_mode, &old.volume_mode, &Path::new("volumeMode"), &mut errs);
         if old.volume_attributes_class_name.is_some() && new.volume_attributes_class_name.is_none() {
             let detail = "update from non-nil value to nil is forbidden";
             errs.push(Error::forbidden(&spec().child("volumeAttributesClassName"), detail));
         }
-        if old.node_affinity.is_some() && new.node_affinity != with_new_labels(&old, &new) {
+        if old.node_affinity.is_some() && new.node_affinity != affinity_with_stable_labels(&old, &new) {
             let detail = "field is immutable, except for updating from beta label to GA";
             errs.push(shown::invalid(&Path::new("nodeAffinity"), &new.node_affinity, detail));
         }
@@ -118,7 +118,7 @@ impl Strategy for Rules {
 
 /// With its own initiator name, a volume gets an iSCSI interface named after the volume and its portal, which limits
 /// their length.
-fn iscsi_interface(object: &PersistentVolume, errs: &mut ErrorList) {
+fn validate_iscsi_interface(object: &PersistentVolume, errs: &mut ErrorList) {
     const WHY: &str = "Total length of <volume name>:<iscsi.targetPortal> must be under 64 characters if \
         iscsi.initiatorName is specified.";
     let Some(of) = object.spec.as_ref().and_then(|s| s.iscsi.as_ref()) else { return };
@@ -128,7 +128,7 @@ fn iscsi_interface(object: &PersistentVolume, errs: &mut ErrorList) {
 }
 
 /// Only the drivers that predate the `mountOptions` field support its annotation.
-fn old_options(object: &PersistentVolume, errs: &mut ErrorList) {
+fn validate_mount_options_annotation(object: &PersistentVolume, errs: &mut ErrorList) {
     let is_set = object.metadata.annotations.as_ref().is_some_and(|all| all.contains_key(MOUNT_OPTIONS_ANNOTATION));
     let Some(s) = object.spec.as_ref().filter(|_| is_set) else { return };
     let unsupported =
@@ -141,7 +141,7 @@ fn old_options(object: &PersistentVolume, errs: &mut ErrorList) {
 }
 
 /// Returns the old node affinity, with beta labels replaced where the new one has their stable names.
-fn with_new_labels(old: &PersistentVolumeSpec, new: &PersistentVolumeSpec) -> Option<VolumeNodeAffinity> {
+fn affinity_with_stable_labels(old: &PersistentVolumeSpec, new: &PersistentVolumeSpec) -> Option<VolumeNodeAffinity> {
     let mut affinity = old.node_affinity.clone()?;
     let new_requirements =
         new.node_affinity.iter().flat_map(|of| &of.required).flat_map(|nodes| &nodes.node_selector_terms);
@@ -156,7 +156,7 @@ fn with_new_labels(old: &PersistentVolumeSpec, new: &PersistentVolumeSpec) -> Op
 }
 
 /// Returns the volume source fields as JSON, which is the spec without its other settings.
-fn source(s: &PersistentVolumeSpec) -> serde_json::Value {
+fn source_fields(s: &PersistentVolumeSpec) -> serde_json::Value {
     let own = PersistentVolumeSpec {
         access_modes: None,
         capacity: None,
@@ -192,7 +192,7 @@ fn validate(s: &PersistentVolumeSpec, errs: &mut ErrorList) {
         errs,
     );
     absent_or_one_of(&s.volume_mode, &["Block", "Filesystem"], &spec().child("volumeMode"), errs);
-    classes(s, errs);
+    validate_class_names(s, errs);
     if let Some(affinity) = &s.node_affinity {
         let at = spec().child("nodeAffinity.required");
         match &affinity.required {
@@ -200,10 +200,10 @@ fn validate(s: &PersistentVolumeSpec, errs: &mut ErrorList) {
             None => errs.push(Error::required(&at, "must specify required node constraints")),
         }
     }
-    sources(s, errs);
+    validate_sources(s, errs);
 }
 
-fn classes(s: &PersistentVolumeSpec, errs: &mut ErrorList) {
+fn validate_class_names(s: &PersistentVolumeSpec, errs: &mut ErrorList) {
     maybe_name(text(&s.storage_class_name), names::dns_subdomain, &spec().child("storageClassName"), errs);
     let at = spec().child("volumeAttributesClassName");
     if s.volume_attributes_class_name.as_deref() == Some("") {
@@ -215,8 +215,8 @@ fn classes(s: &PersistentVolumeSpec, errs: &mut ErrorList) {
     }
 }
 
-fn sources(s: &PersistentVolumeSpec, errs: &mut ErrorList) {
-    let fields = source(s);
+fn validate_sources(s: &PersistentVolumeSpec, errs: &mut ErrorList) {
+    let fields = source_fields(s);
     let Some(first) = SOURCES.split(' ').find(|name| fields.get(name).is_some()) else {
         return errs.push(Error::required(&spec(), "must specify a volume type"));
     };
@@ -235,18 +235,18 @@ fn sources(s: &PersistentVolumeSpec, errs: &mut ErrorList) {
     let source = serde_json::json!({first: fields[first]});
     volume_driver::sources(&source, &spec(), errs);
     volume_driver::secret_namespaces(&source, &spec(), errs);
-    s.csi.iter().for_each(|of| csi(of, &spec().child("csi"), errs));
-    single_source(s, &spec(), errs);
+    s.csi.iter().for_each(|of| validate_csi(of, &spec().child("csi"), errs));
+    validate_single_source(s, &spec(), errs);
 }
 
-pub(super) fn single_source(s: &PersistentVolumeSpec, path: &Path, errs: &mut ErrorList) {
-    let fields = source(s);
+pub(super) fn validate_single_source(s: &PersistentVolumeSpec, path: &Path, errs: &mut ErrorList) {
+    let fields = source_fields(s);
     for name in SOURCES.split(' ').filter(|name| fields.get(name).is_some()).skip(1) {
         errs.push(Error::forbidden(&path.child(name), "may not specify more than 1 volume type"));
     }
 }
 
-pub(super) fn csi(of: &CSIPersistentVolumeSource, path: &Path, errs: &mut ErrorList) {
+pub(super) fn validate_csi(of: &CSIPersistentVolumeSource, path: &Path, errs: &mut ErrorList) {
     required(&of.volume_handle, &path.child("volumeHandle"), errs);
     let secrets = [
         (&of.controller_publish_secret_ref, "controllerPublishSecretRef"),

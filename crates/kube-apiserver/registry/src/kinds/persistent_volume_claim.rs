@@ -4,7 +4,7 @@ use api::volumes::OLD_CLASS;
 use k8s_openapi::api::core::v1::{PersistentVolumeClaim, PersistentVolumeClaimSpec, PersistentVolumeClaimStatus};
 
 use super::{keeps_spec_or_status, reset_spec_or_status};
-use crate::defaults::{fill_text, round, volume};
+use crate::defaults::{fill_text, round_up_to_milli, volume};
 use crate::strategy::{Context, Strategy};
 use crate::validation::resources::{Amount, ResourceList};
 use crate::validation::volume_claim::claim_spec;
@@ -32,10 +32,10 @@ impl Strategy for Rules {
     type Object = PersistentVolumeClaim;
 
     fn default(&self, object: &mut PersistentVolumeClaim) {
-        volume::claim_storage(object.spec.get_or_insert_default());
+        volume::default_pvc_spec(object.spec.get_or_insert_default());
         let status = object.status.get_or_insert_with(PersistentVolumeClaimStatus::default);
         fill_text(&mut status.phase, "Pending");
-        round([&mut status.capacity, &mut status.allocated_resources]);
+        round_up_to_milli([&mut status.capacity, &mut status.allocated_resources]);
     }
 
     fn is_prepared(&self, new: &PersistentVolumeClaim, old: Option<&PersistentVolumeClaim>, ctx: &Context) -> bool {
@@ -74,9 +74,9 @@ impl Strategy for Rules {
         let (new, old) = (new.spec.clone().unwrap_or_default(), old.spec.clone().unwrap_or_default());
         claim_spec(&new, &spec(), &mut errs);
         let mut rest = masked(&new, &old, bound);
-        class(&mut rest, &old, annotated, &mut errs);
+        validate_class_update(&mut rest, &old, annotated, &mut errs);
         if rest != old {
-            errs.push(shown::changed(&spec(), MUTABLE_FIELDS_ONLY, &rest, &old));
+            errs.push(shown::forbidden_with_diff(&spec(), MUTABLE_FIELDS_ONLY, &rest, &old));
         }
         forbid_shrinking(&new, &old, capacity, &mut errs);
         immutable(&new.volume_mode, &old.volume_mode, &Path::new("volumeMode"), &mut errs);
@@ -100,7 +100,7 @@ fn normalize_data_source(spec: &mut PersistentVolumeClaimSpec, old: Option<&Pers
     if old.is_none_or(|old| old.data_source.is_none()) && spec.data_source_ref.is_none() {
         spec.data_source.take_if(|source| !OLD_SOURCES.contains(&(text(&source.api_group), &source.kind)));
     }
-    volume::data_sources(spec);
+    volume::sync_data_sources(spec);
 }
 
 /// Returns the new spec with the allowed changes undone, such as a first `volumeName` and the size.
@@ -125,7 +125,7 @@ fn masked(new: &PersistentVolumeClaimSpec, old: &PersistentVolumeClaimSpec, boun
 
 /// The class may be set once, and may move from the old annotation to the spec. Such a change is undone in `new` for
 /// the comparison.
-fn class(
+fn validate_class_update(
     new: &mut PersistentVolumeClaimSpec,
     old: &PersistentVolumeClaimSpec,
     [now, was]: [Option<&String>; 2],

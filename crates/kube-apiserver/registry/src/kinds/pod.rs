@@ -9,7 +9,7 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use serde_json::Value;
 
 use crate::defaults::pod_spec::APP_ARMOR;
-use crate::defaults::{fill_text, label_keys, pod_spec as defaults, round};
+use crate::defaults::{fill_text, label_keys, pod_spec as defaults, round_up_to_milli};
 use crate::strategy::{Changed, Context, Strategy};
 use crate::validation::pod_annotations::MIRROR;
 use crate::validation::{Error, ErrorList, Path, pod_annotations, pod_spec, pod_update, resources, spec, text, volume};
@@ -20,14 +20,14 @@ pub struct Rules;
 impl Strategy for Rules {
     type Object = Pod;
 
-    const INDEPENDENT_STATUS: bool = true;
-    const PREPARES_WITHOUT_SPEC: bool = true;
+    const STATUS_INDEPENDENT_OF_SPEC: bool = true;
+    const PREPARE_UPDATE_IGNORES_SPEC: bool = true;
     const HAS_GENERATION: bool = true;
 
     fn default(&self, object: &mut Pod) {
         let spec = object.spec.get_or_insert_with(PodSpec::default);
         defaults::pod_spec(spec);
-        defaults::pod_only(spec);
+        defaults::apply_pod_only_defaults(spec);
         let status = object.status.get_or_insert_with(PodStatus::default);
         drop_gated(status);
         round_amounts(status);
@@ -46,7 +46,7 @@ impl Strategy for Rules {
 
     fn refresh_spec(&self, object: &mut Pod, spec: &Value, changed: Changed) -> Result<bool, serde_json::Error> {
         if let (Some(typed), Changed::PodAdditions) = (&mut object.spec, changed) {
-            return additions::decode(typed, spec);
+            return additions::decode_admission_additions(typed, spec);
         }
         object.spec = crate::decode::from_value(spec)?;
         Ok(true)
@@ -55,25 +55,25 @@ impl Strategy for Rules {
     fn prepare_create_keeps_spec(&self, object: &Pod) -> bool {
         let Some(spec) = &object.spec else { return false };
         spec.service_account == spec.service_account_name
-            && !label_keys::are_used(spec)
+            && !label_keys::has_label_keys(spec)
             && !object.metadata.annotations.iter().flatten().any(|(key, _)| key.starts_with(APP_ARMOR))
     }
 
     // Every change to the spec needs a condition in `prepare_create_keeps_spec`.
     fn prepare_create(&self, object: &mut Pod, ctx: &Context) {
         let spec = object.spec.get_or_insert_with(PodSpec::default);
-        defaults::service_account(spec);
+        defaults::sync_service_account_fields(spec);
         if let Some(labels) = &object.metadata.labels {
             label_keys::merge(spec, labels);
         }
         if let Some(annotations) = &object.metadata.annotations {
-            defaults::app_armor(spec, annotations);
+            defaults::copy_app_armor_annotations(spec, annotations);
         }
         let gated = spec.scheduling_gates.as_ref().is_some_and(|g| !g.is_empty());
         object.status = Some(PodStatus {
             phase: Some("Pending".to_owned()),
             qos_class: Some(resources::qos_class(spec).to_owned()),
-            conditions: gated.then(|| vec![waiting_for_gates(ctx.now)]),
+            conditions: gated.then(|| vec![scheduling_gated_condition(ctx.now)]),
             ..PodStatus::default()
         });
     }
@@ -102,7 +102,7 @@ impl Strategy for Rules {
             fill_text(&mut status.qos_class, class);
         }
         if let Some(before) = &old.status {
-            keep_observed(status, before);
+            keep_observed_generation(status, before);
         }
     }
 
@@ -126,12 +126,12 @@ impl Strategy for Rules {
         }
         let (annotations, at) = (&object.metadata.annotations, Path::new("metadata.annotations"));
         pod_annotations::annotations(annotations, pod, &at, &mut errs);
-        pod_annotations::mirror(annotations, pod, &at, &mut errs);
+        pod_annotations::check_mirror_pod(annotations, pod, &at, &mut errs);
         let is_static = annotations.as_ref().is_some_and(|all| all.contains_key(MIRROR));
         if is_static && pod.resource_claims.as_ref().is_some_and(|claims| !claims.is_empty()) {
             errs.push(Error::forbidden(&Path::default(), "static pods do not support resource claims"));
         }
-        pod_annotations::same_profiles(annotations, pod, &spec(), &mut errs);
+        pod_annotations::check_profiles_match(annotations, pod, &spec(), &mut errs);
         errs
     }
 
@@ -157,7 +157,7 @@ impl Strategy for Rules {
         if !warnings::is_new(&object.metadata) {
             return Vec::new();
         }
-        let mut found = Vec::from_iter(warnings::host_name(&object.metadata, "the Pod's hostname"));
+        let mut found = Vec::from_iter(warnings::dns_label_warning(&object.metadata, "the Pod's hostname"));
         if let Some(own) = &object.spec {
             warnings::old_annotations(&object.metadata, own, true, &Path::new("metadata"), &mut found);
             found.extend(warnings::pod_spec(own, &spec()));
@@ -170,7 +170,7 @@ impl Strategy for Rules {
         let own = status.pod_ips.iter().flatten().enumerate().map(|(at, of)| ("podIPs", at, &of.ip));
         let hosts = status.host_ips.iter().flatten().enumerate().map(|(at, of)| ("hostIPs", at, &of.ip));
         let path = |list, at| Path::new("status").child(list).index(at).child("ip");
-        own.chain(hosts).filter_map(|(list, at, ip)| warnings::address(ip, &path(list, at))).collect()
+        own.chain(hosts).filter_map(|(list, at, ip)| warnings::ip_warning(ip, &path(list, at))).collect()
     }
 
     /// Returns the pod's own grace period, used if the delete options have none. An unscheduled or finished pod needs
@@ -194,8 +194,8 @@ fn containers(status: &mut PodStatus) -> impl Iterator<Item = &mut ContainerStat
 
 fn round_amounts(status: &mut PodStatus) {
     for container in containers(status) {
-        round([&mut container.allocated_resources]);
-        container.resources.iter_mut().for_each(|of| round([&mut of.limits, &mut of.requests]));
+        round_up_to_milli([&mut container.allocated_resources]);
+        container.resources.iter_mut().for_each(|of| round_up_to_milli([&mut of.limits, &mut of.requests]));
     }
 }
 
@@ -207,7 +207,7 @@ fn drop_gated(status: &mut PodStatus) {
     }
 }
 
-fn waiting_for_gates(now: jiff::Timestamp) -> PodCondition {
+fn scheduling_gated_condition(now: jiff::Timestamp) -> PodCondition {
     PodCondition {
         type_: "PodScheduled".to_owned(),
         status: "False".to_owned(),
@@ -219,7 +219,7 @@ fn waiting_for_gates(now: jiff::Timestamp) -> PodCondition {
 }
 
 /// Clients that predate `observedGeneration` omit it, which must not clear it.
-fn keep_observed(new: &mut PodStatus, old: &PodStatus) {
+fn keep_observed_generation(new: &mut PodStatus, old: &PodStatus) {
     new.observed_generation = new.observed_generation.filter(|n| *n != 0).or(old.observed_generation);
     let before: BTreeMap<_, _> = old.conditions.iter().flatten().map(|c| (&c.type_, c.observed_generation)).collect();
     for condition in new.conditions.iter_mut().flatten().filter(|c| c.observed_generation.unwrap_or(0) == 0) {

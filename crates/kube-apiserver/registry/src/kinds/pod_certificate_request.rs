@@ -9,14 +9,14 @@ use k8s_openapi::api::certificates::v1beta1::{
 };
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{ObjectMeta, Time};
 use k8s_openapi::{ByteString, Metadata, NamespaceResourceScope, Resource};
-use pki::pod_key::{PublicKey, Refusal};
+use pki::pod_key::{KeyError, PublicKey};
 use serde::{Deserialize, Serialize};
 use x509_parser::certificate::X509Certificate;
 use x509_parser::extensions::GeneralName;
 
 use super::{keep_metadata, reset_spec_or_status};
 use crate::strategy::{Context, Strategy};
-use crate::validation::certificate::{MIN_LIFETIME_SECONDS, max_lifetime_seconds, parse, user_annotations};
+use crate::validation::certificate::{MIN_LIFETIME_SECONDS, max_lifetime_seconds, parse, validate_user_annotations};
 use crate::validation::{
     Error, ErrorList, IMMUTABLE, check_name, condition, json, names, signer, spec, status, supported, text,
 };
@@ -97,16 +97,16 @@ impl Strategy for Rules {
         let (of, mut errs) = (&object.spec, ErrorList::new());
         signer::name(&of.signer_name, &spec().child("signerName"), &mut errs);
         let annotations = of.unverified_user_annotations.as_ref();
-        user_annotations(annotations, &spec().child("unverifiedUserAnnotations"), &mut errs);
-        reference("pod", &of.pod_name, &of.pod_uid, &mut errs);
-        reference("serviceAccount", &of.service_account_name, &of.service_account_uid, &mut errs);
-        reference("node", &of.node_name, &of.node_uid, &mut errs);
+        validate_user_annotations(annotations, &spec().child("unverifiedUserAnnotations"), &mut errs);
+        validate_name_and_uid("pod", &of.pod_name, &of.pod_uid, &mut errs);
+        validate_name_and_uid("serviceAccount", &of.service_account_name, &of.service_account_uid, &mut errs);
+        validate_name_and_uid("node", &of.node_name, &of.node_uid, &mut errs);
         let (min, max) = (MIN_LIFETIME_SECONDS, max_lifetime_seconds(&of.signer_name));
         if let Some(seconds) = of.max_expiration_seconds.filter(|seconds| !(min..=max).contains(seconds)) {
             let detail = format!("must be in the range [{min}, {max}]");
             errs.push(Error::invalid(&spec().child("maxExpirationSeconds"), seconds, &detail));
         }
-        if let Err(error) = proven_key(of) {
+        if let Err(error) = verified_public_key(of) {
             errs.push(error);
         }
         errs
@@ -119,9 +119,9 @@ impl Strategy for Rules {
         }
         let [now, before] = [new, old].map(|request| request.status.clone().unwrap_or_default());
         if now != before {
-            conditions(&now, &mut errs);
+            validate_conditions(&now, &mut errs);
             if errs.is_empty()
-                && let Err(error) = transition(&old.spec, &now, &before, ctx.now)
+                && let Err(error) = validate_status_transition(&old.spec, &now, &before, ctx.now)
             {
                 errs.push(error);
             }
@@ -131,7 +131,7 @@ impl Strategy for Rules {
 }
 
 /// Checks the fields `<object>Name` and `<object>UID`.
-fn reference(object: &str, name: &str, uid: &str, errs: &mut ErrorList) {
+fn validate_name_and_uid(object: &str, name: &str, uid: &str, errs: &mut ErrorList) {
     check_name(name, names::dns_subdomain, &spec().child(&format!("{object}Name")), errs);
     let path = spec().child(&format!("{object}UID"));
     if uid.is_empty() {
@@ -142,7 +142,7 @@ fn reference(object: &str, name: &str, uid: &str, errs: &mut ErrorList) {
 }
 
 /// Returns the requested public key, if the spec proves possession of its private key.
-fn proven_key(of: &Spec) -> Result<PublicKey, Error> {
+fn verified_public_key(of: &Spec) -> Result<PublicKey, Error> {
     fn bytes<'a>(field: &str, value: Option<&'a ByteString>) -> Result<&'a [u8], Error> {
         let bytes = value.map_or(&[][..], |value| &value.0);
         if bytes.len() > MAX_PROOF_BYTES {
@@ -162,34 +162,38 @@ fn proven_key(of: &Spec) -> Result<PublicKey, Error> {
             if key.has_signed(of.pod_uid.as_bytes(), proof) {
                 return Ok(key);
             }
-            Err(Error::plain(Kind::Invalid, &spec().child(PROOF), "could not verify proof-of-possession signature"))
+            Err(Error::without_value(
+                Kind::Invalid,
+                &spec().child(PROOF),
+                "could not verify proof-of-possession signature",
+            ))
         }
         _ => {
             let detail = "exactly one of (stubPKCS10Request) or (pkixPublicKey, proofOfPossession) must be set";
-            Err(Error::plain(Kind::Invalid, &spec(), detail))
+            Err(Error::without_value(Kind::Invalid, &spec(), detail))
         }
     }
 }
 
-fn key_error(field: &str, why: Refusal, format: &str) -> Error {
+fn key_error(field: &str, why: KeyError, format: &str) -> Error {
     let path = spec().child(field);
     let detail = match why {
-        Refusal::RsaSize(bits) => {
+        KeyError::RsaSize(bits) => {
             return Error::invalid(
                 &path,
                 format!("{bits}-bit modulus"),
                 "RSA keys must have modulus size 3072 or 4096",
             );
         }
-        Refusal::Curve => "elliptic public keys must use curve P256, P384, or P521",
-        Refusal::UnknownType => "unknown public key type; supported types are Ed25519, ECDSA, and RSA",
-        Refusal::Signature => "invalid signature",
+        KeyError::Curve => "elliptic public keys must use curve P256, P384, or P521",
+        KeyError::UnknownType => "unknown public key type; supported types are Ed25519, ECDSA, and RSA",
+        KeyError::Signature => "invalid signature",
         _ => &format!("must be a valid {format}"),
     };
-    Error::plain(Kind::Invalid, &path, detail)
+    Error::without_value(Kind::Invalid, &path, detail)
 }
 
-fn conditions(of: &Status, errs: &mut ErrorList) {
+fn validate_conditions(of: &Status, errs: &mut ErrorList) {
     let (path, mut has_outcome) = (status().child("conditions"), false);
     for (index, condition) in of.conditions.iter().flatten().enumerate() {
         // Upstream's paths have a dot before this index.
@@ -203,7 +207,7 @@ fn conditions(of: &Status, errs: &mut ErrorList) {
             supported(&condition.status, &["True"], &at.child("status"), errs);
         }
     }
-    condition::conditions(&of.conditions, &path, errs);
+    condition::validate_conditions(&of.conditions, &path, errs);
 }
 
 fn outcome(of: &Status) -> Option<&str> {
@@ -212,18 +216,18 @@ fn outcome(of: &Status) -> Option<&str> {
 }
 
 /// Checks a change of the status whose conditions are well-formed.
-fn transition(request: &Spec, new: &Status, old: &Status, now: Timestamp) -> Result<(), Error> {
+fn validate_status_transition(request: &Spec, new: &Status, old: &Status, now: Timestamp) -> Result<(), Error> {
     let detail = match outcome(new) {
         _ if outcome(old).is_some() => "immutable after PodCertificateRequest is issued, denied, or failed",
         None => r#"status is immutable unless transitioning to "Issued", "Denied", or "Failed""#,
-        Some(ISSUED) => return issued(request, new, now),
+        Some(ISSUED) => return validate_issued_certificate(request, new, now),
         Some(_) if *new == (Status { conditions: new.conditions.clone(), ..Status::default() }) => return Ok(()),
         Some(_) => "non-condition status fields must be empty when denying or failing the PodCertificateRequest",
     };
-    Err(Error::plain(Kind::Invalid, &status(), detail))
+    Err(Error::without_value(Kind::Invalid, &status(), detail))
 }
 
-fn issued(request: &Spec, of: &Status, now: Timestamp) -> Result<(), Error> {
+fn validate_issued_certificate(request: &Spec, of: &Status, now: Timestamp) -> Result<(), Error> {
     let (chain, path) = (text(&of.certificate_chain), status().child("certificateChain"));
     if chain.len() > MAX_CHAIN_BYTES {
         return Err(Error::too_long(&path, MAX_CHAIN_BYTES));
@@ -241,7 +245,7 @@ fn issued(request: &Spec, of: &Status, now: Timestamp) -> Result<(), Error> {
     {
         return Err(Error::invalid(&path, name, detail));
     }
-    if PublicKey::from_der(leaf.public_key().raw) != Ok(proven_key(request)?) {
+    if PublicKey::from_der(leaf.public_key().raw) != Ok(verified_public_key(request)?) {
         return Err(reject("leaf certificate was not issued to the requested public key"));
     }
     if intermediates.iter().any(|block| parse(&block.der).is_none()) {

@@ -45,7 +45,7 @@ impl Strategy for Rules {
             return errs;
         }
         let s = new.status.clone().unwrap_or_default();
-        condition::conditions(&s.conditions, &status().child("conditions"), &mut errs);
+        condition::validate_conditions(&s.conditions, &status().child("conditions"), &mut errs);
         let counts = [
             (s.disruptions_allowed, "disruptionsAllowed"),
             (s.current_healthy, "currentHealthy"),

@@ -37,9 +37,9 @@ impl Strategy for Rules {
     fn validate_create(&self, object: &PodGroup, _ctx: &Context) -> ErrorList {
         let mut errs = ErrorList::new();
         if let Some(reference) = &object.spec.pod_group_template_ref {
-            template_reference(reference, &spec().child("podGroupTemplateRef"), &mut errs);
+            validate_template_reference(reference, &spec().child("podGroupTemplateRef"), &mut errs);
         }
-        policy(&object.spec.scheduling_policy, &spec().child("schedulingPolicy"), &mut errs);
+        validate_policy(&object.spec.scheduling_policy, &spec().child("schedulingPolicy"), &mut errs);
         errs
     }
 
@@ -50,13 +50,13 @@ impl Strategy for Rules {
         immutable(&is.pod_group_template_ref, &was.pod_group_template_ref, &path, &mut errs);
         immutable(&is.scheduling_policy, &was.scheduling_policy, &spec().child("schedulingPolicy"), &mut errs);
         if let Some(new_status) = &new.status {
-            condition::conditions(&new_status.conditions, &status().child("conditions"), &mut errs);
+            condition::validate_conditions(&new_status.conditions, &status().child("conditions"), &mut errs);
         }
         errs
     }
 }
 
-fn template_reference(reference: &PodGroupTemplateReference, path: &Path, errs: &mut ErrorList) {
+fn validate_template_reference(reference: &PodGroupTemplateReference, path: &Path, errs: &mut ErrorList) {
     let Some(workload) = &reference.workload else {
         return errs.push(Error::invalid(path, "", "must specify one of: `workload`"));
     };
@@ -65,7 +65,7 @@ fn template_reference(reference: &PodGroupTemplateReference, path: &Path, errs: 
     required_name(&workload.pod_group_template_name, names::dns_label, &path.child("podGroupTemplateName"), errs);
 }
 
-pub(super) fn policy(policy: &PodGroupSchedulingPolicy, path: &Path, errs: &mut ErrorList) {
+pub(super) fn validate_policy(policy: &PodGroupSchedulingPolicy, path: &Path, errs: &mut ErrorList) {
     let count = || path.child("gang").child("minCount");
     match (&policy.basic, policy.gang.as_ref().map(|gang| gang.min_count)) {
         (None, None) => errs.push(Error::invalid(path, "", "must specify one of: `basic`, `gang`")),
@@ -84,9 +84,9 @@ pub(super) fn policy(policy: &PodGroupSchedulingPolicy, path: &Path, errs: &mut 
 }
 
 /// Drops `schedulingGroup` from a built-in pod or pod template while the gate is off, unless the old object has one.
-pub fn drop_membership(new: &mut Value, old: Option<&Value>) {
+pub fn drop_scheduling_group(new: &mut Value, old: Option<&Value>) {
     for pointer in POD_SPECS {
-        let has = |object: &Value| names_group(object, pointer);
+        let has = |object: &Value| has_scheduling_group(object, pointer);
         if has(new) && !old.is_some_and(has) {
             new.pointer_mut(pointer).and_then(Value::as_object_mut).and_then(|of| of.remove("schedulingGroup"));
         }
@@ -94,10 +94,10 @@ pub fn drop_membership(new: &mut Value, old: Option<&Value>) {
 }
 
 /// Returns whether a pod or pod template has a `schedulingGroup`, which [`drop_scheduling_group`] may remove.
-pub fn has_membership(object: &Value) -> bool {
-    POD_SPECS.iter().any(|pointer| names_group(object, pointer))
+pub fn uses_scheduling_group(object: &Value) -> bool {
+    POD_SPECS.iter().any(|pointer| has_scheduling_group(object, pointer))
 }
 
-fn names_group(object: &Value, pod_spec: &str) -> bool {
+fn has_scheduling_group(object: &Value, pod_spec: &str) -> bool {
     pod_spec.split('/').skip(1).try_fold(object, Value::get).is_some_and(|spec| spec.get("schedulingGroup").is_some())
 }

@@ -12,7 +12,7 @@ pub struct Rules;
 impl Strategy for Rules {
     type Object = PodTemplate;
 
-    const PREPARES: bool = false;
+    const PREPARE_CHANGES_OBJECT: bool = false;
     const HAS_GENERATION: bool = true;
 
     fn default(&self, object: &mut PodTemplate) {

@@ -14,7 +14,7 @@ pub struct Rules;
 impl Strategy for Rules {
     type Object = PriorityClass;
 
-    const PREPARES: bool = false;
+    const PREPARE_CHANGES_OBJECT: bool = false;
     const HAS_GENERATION: bool = true;
 
     fn default(&self, object: &mut PriorityClass) {
@@ -36,7 +36,7 @@ impl Strategy for Rules {
             let detail = format!("maximum allowed value of a user defined priority is {USER_MAX}");
             errs.push(Error::forbidden(&Path::new("value"), &detail));
         }
-        policy(object, &mut errs);
+        validate_policy(object, &mut errs);
         errs
     }
 
@@ -64,7 +64,7 @@ fn system_class_mismatch(name: &str, value: i32, is_default: bool) -> Option<Str
     }
 }
 
-fn policy(object: &PriorityClass, errs: &mut ErrorList) {
+fn validate_policy(object: &PriorityClass, errs: &mut ErrorList) {
     let policies = ["PreemptLowerPriority", "Never"];
     one_of(text(&object.preemption_policy), &policies, &Path::new("preemptionPolicy"), errs);
 }

@@ -57,7 +57,7 @@ impl Strategy for Rules {
         if of.type_ == "Limited" && of.exempt.is_some() {
             errs.push(Error::forbidden(&spec().child("exempt"), "must be nil if the type is Limited"));
         } else if let Some(given) = &of.exempt {
-            shares_and_lending(
+            validate_shares_and_lending(
                 given.nominal_concurrency_shares,
                 given.lendable_percent,
                 &spec().child("exempt"),
@@ -86,13 +86,13 @@ impl Strategy for Rules {
         let mut errs = self.validate_create(new, ctx);
         let conditions = new.status.iter().flat_map(|of| of.conditions.iter().flatten());
         let types: Vec<_> = conditions.map(|of| of.type_.as_str()).collect();
-        condition::types(&types, &status().child("conditions"), &mut errs);
+        condition::validate_condition_types(&types, &status().child("conditions"), &mut errs);
         errs
     }
 }
 
 /// Validates the shares and the lendable percentage of a limited or exempt level.
-fn shares_and_lending(shares: Option<i32>, lends: Option<i32>, path: &Path, errs: &mut ErrorList) {
+fn validate_shares_and_lending(shares: Option<i32>, lends: Option<i32>, path: &Path, errs: &mut ErrorList) {
     let shares = shares.unwrap_or(0);
     if shares < 0 {
         let at = path.child("nominalConcurrencyShares");
@@ -106,7 +106,7 @@ fn shares_and_lending(shares: Option<i32>, lends: Option<i32>, path: &Path, errs
 }
 
 fn validate_limited(limited: &LimitedPriorityLevelConfiguration, path: &Path, errs: &mut ErrorList) {
-    shares_and_lending(limited.nominal_concurrency_shares, limited.lendable_percent, path, errs);
+    validate_shares_and_lending(limited.nominal_concurrency_shares, limited.lendable_percent, path, errs);
     if let Some(borrows) = limited.borrowing_limit_percent.filter(|borrows| *borrows < 0) {
         let at = path.child("borrowingLimitPercent");
         errs.push(Error::invalid(&at, borrows, "if specified, must be a non-negative integer"));
@@ -125,12 +125,12 @@ fn validate_limited(limited: &LimitedPriorityLevelConfiguration, path: &Path, er
             let why = "must not be empty if limited.limitResponse.type is Limited";
             errs.push(Error::required(&path.child("queuing"), why));
         }
-        (Some(queuing), _) => queues(queuing, &path.child("queuing"), errs),
+        (Some(queuing), _) => validate_queues(queuing, &path.child("queuing"), errs),
         (None, _) => {}
     }
 }
 
-fn queues(queuing: &QueuingConfiguration, path: &Path, errs: &mut ErrorList) {
+fn validate_queues(queuing: &QueuingConfiguration, path: &Path, errs: &mut ErrorList) {
     let [queues, hand, length] =
         [queuing.queues, queuing.hand_size, queuing.queue_length_limit].map(|value| value.unwrap_or(0));
     for (field, value) in [("queueLengthLimit", length), ("queues", queues), ("handSize", hand)] {

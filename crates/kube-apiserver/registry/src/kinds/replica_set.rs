@@ -14,8 +14,8 @@ impl Strategy for Rules {
     type Object = ReplicaSet;
 
     const PREPARE_KEEPS_SPEC: bool = true;
-    const INDEPENDENT_STATUS: bool = true;
-    const PREPARES_WITHOUT_SPEC: bool = true;
+    const STATUS_INDEPENDENT_OF_SPEC: bool = true;
+    const PREPARE_UPDATE_IGNORES_SPEC: bool = true;
     const STATUS_NEEDS_SPEC: bool = false;
     const HAS_GENERATION: bool = true;
 
@@ -54,13 +54,13 @@ impl Strategy for Rules {
                 (s.ready_replicas, "readyReplicas"),
                 (s.available_replicas, "availableReplicas"),
             ];
-            counts(&all, &status(), &mut errs);
+            validate_replica_counts(&all, &status(), &mut errs);
             maybe_non_negative(s.observed_generation, &status().child("observedGeneration"), &mut errs);
             maybe_non_negative(s.terminating_replicas, &status().child("terminatingReplicas"), &mut errs);
             return errs;
         }
         validate(&new.spec, &mut errs);
-        check::same_selector(&new.spec.selector, &old.spec.selector, &mut errs);
+        check::immutable_selector(&new.spec.selector, &old.spec.selector, &mut errs);
         errs
     }
 
@@ -77,19 +77,19 @@ fn validate(s: &ReplicaSetSpec, errs: &mut ErrorList) {
     let (path, t) = (spec().child("template"), s.template.as_ref().unwrap_or(&empty));
     check::workload(&s.selector, t, "deployment", errs);
     check::template(t, &path, errs);
-    check::long_running(t, "ReplicaSet", &path, errs);
+    check::check_long_running(t, "ReplicaSet", &path, errs);
 }
 
 /// Validates the counts of a status. `all` starts with `replicas`, and ends with the ready and the available ones.
-pub(super) fn counts(all: &[(Option<i32>, &str); 4], path: &Path, errs: &mut ErrorList) {
+pub(super) fn validate_replica_counts(all: &[(Option<i32>, &str); 4], path: &Path, errs: &mut ErrorList) {
     for (count, name) in all {
         maybe_non_negative(*count, &path.child(name), errs);
     }
-    counts_are_consistent(all, path, errs);
+    validate_count_consistency(all, path, errs);
 }
 
 /// No count may exceed `replicas`, and only ready replicas can be available. `all` is ordered as described above.
-pub(super) fn counts_are_consistent(all: &[(Option<i32>, &str)], path: &Path, errs: &mut ErrorList) {
+pub(super) fn validate_count_consistency(all: &[(Option<i32>, &str)], path: &Path, errs: &mut ErrorList) {
     let replicas = all[0].0.unwrap_or(0);
     for (count, name) in &all[1..] {
         let count = count.unwrap_or(0);

@@ -59,7 +59,7 @@ impl Strategy for Rules {
                 (s.ready_replicas, "readyReplicas"),
                 (s.available_replicas, "availableReplicas"),
             ];
-            super::replica_set::counts(&counts, &status(), &mut errs);
+            super::replica_set::validate_replica_counts(&counts, &status(), &mut errs);
             maybe_non_negative(s.observed_generation, &status().child("observedGeneration"), &mut errs);
         } else {
             validate(&new.spec.clone().unwrap_or_default(), &mut errs);
@@ -85,12 +85,12 @@ fn validate(s: &ReplicationControllerSpec, errs: &mut ErrorList) {
         errs.push(Error::required(&path, ""));
         return;
     };
-    selects(t, s, errs);
+    validate_selector_match(t, s, errs);
     check::template(t, &path, errs);
-    check::long_running(t, "ReplicationController", &path, errs);
+    check::check_long_running(t, "ReplicationController", &path, errs);
 }
 
-fn selects(t: &PodTemplateSpec, s: &ReplicationControllerSpec, errs: &mut ErrorList) {
+fn validate_selector_match(t: &PodTemplateSpec, s: &ReplicationControllerSpec, errs: &mut ErrorList) {
     if s.selector.as_ref().is_some_and(|s| !s.is_empty()) {
         let selector = LabelSelector { match_labels: s.selector.clone(), match_expressions: None };
         check::matches_selector(t, &selector, &spec().child("template"), errs);

@@ -17,11 +17,11 @@ impl Strategy for Rules {
 
     /// Upstream always serializes the status.
     fn default(&self, object: &mut ResourceClaim) {
-        defaults::claim(object.spec.get_or_insert_default());
+        defaults::default_resource_claim(object.spec.get_or_insert_default());
         let status = object.status.get_or_insert_default();
         let Some(allocation) = &mut status.allocation else { return };
         for result in allocation.devices.get_or_insert_default().results.iter_mut().flatten() {
-            defaults::tolerations(&mut result.tolerations);
+            defaults::default_tolerations(&mut result.tolerations);
         }
     }
 
@@ -68,8 +68,8 @@ fn keep_gated_allocation(new: &mut ResourceClaim, old: &ResourceClaim) {
 
 /// Drops the statuses of devices that are no longer allocated.
 fn drop_deallocated_statuses(new: &mut ResourceClaim, old: &ResourceClaim) {
-    let kept = allocated(new);
-    let deallocated: BTreeSet<_> = allocated(old).difference(&kept).cloned().collect();
+    let kept = allocated_devices(new);
+    let deallocated: BTreeSet<_> = allocated_devices(old).difference(&kept).cloned().collect();
     let Some(status) = &mut new.status else { return };
     let Some(devices) = &mut status.devices else { return };
     devices.retain(|of| !deallocated.contains(&[of.driver.clone(), of.pool.clone(), of.device.clone()]));
@@ -79,7 +79,7 @@ fn drop_deallocated_statuses(new: &mut ResourceClaim, old: &ResourceClaim) {
 }
 
 /// Returns the driver, pool and device name of each allocation result.
-fn allocated(claim: &ResourceClaim) -> BTreeSet<[String; 3]> {
+fn allocated_devices(claim: &ResourceClaim) -> BTreeSet<[String; 3]> {
     let allocation = claim.status.as_ref().and_then(|status| status.allocation.as_ref());
     let results = allocation.and_then(|allocation| allocation.devices.as_ref()).and_then(|d| d.results.as_ref());
     results.into_iter().flatten().map(|of| [of.driver.clone(), of.pool.clone(), of.device.clone()]).collect()

@@ -11,13 +11,13 @@ pub struct Rules;
 impl Strategy for Rules {
     type Object = ResourceClaimTemplate;
 
-    const PREPARES: bool = false;
+    const PREPARE_CHANGES_OBJECT: bool = false;
 
     /// Upstream always serializes the metadata.
     fn default(&self, object: &mut ResourceClaimTemplate) {
         let template = object.spec.get_or_insert_default();
         template.metadata.get_or_insert_default();
-        defaults::claim(template.spec.get_or_insert_default());
+        defaults::default_resource_claim(template.spec.get_or_insert_default());
     }
 
     fn validate_create(&self, object: &ResourceClaimTemplate, _ctx: &Context) -> ErrorList {

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use k8s_openapi::api::core::v1::{ResourceQuota, ResourceQuotaSpec, ResourceQuotaStatus};
 
 use super::reset_spec_or_status;
-use crate::defaults::round;
+use crate::defaults::round_up_to_milli;
 use crate::strategy::{Context, Strategy};
 use crate::validation::resources::{self, ResourceList};
 use crate::validation::{Error, ErrorList, Path, immutable, shown, spec, status};
@@ -20,7 +20,7 @@ const SCOPES: [&str; 7] = [
     "VolumeAttributesClass",
 ];
 
-const NOT_COVERED: &str = "unsupported scope applied to resource";
+const UNSUPPORTED_SCOPE_ERROR: &str = "unsupported scope applied to resource";
 const ONLY_EXISTS: &str = "must be 'Exists' when scope is any of ResourceQuotaScopeTerminating, \
     ResourceQuotaScopeNotTerminating, ResourceQuotaScopeBestEffort, ResourceQuotaScopeNotBestEffort or \
     ResourceQuotaScopeCrossNamespacePodAffinity";
@@ -34,7 +34,7 @@ impl Strategy for Rules {
 
     fn default(&self, object: &mut ResourceQuota) {
         let status = object.status.get_or_insert_default();
-        round([&mut object.spec.get_or_insert_default().hard, &mut status.hard, &mut status.used]);
+        round_up_to_milli([&mut object.spec.get_or_insert_default().hard, &mut status.hard, &mut status.used]);
     }
 
     fn prepare_create(&self, object: &mut ResourceQuota, _ctx: &Context) {
@@ -55,8 +55,8 @@ impl Strategy for Rules {
         let mut errs = ErrorList::new();
         if ctx.status {
             let s = new.status.clone().unwrap_or_default();
-            amounts(&s.hard, &status().child("hard"), &mut errs);
-            amounts(&s.used, &status().child("used"), &mut errs);
+            validate_amounts(&s.hard, &status().child("hard"), &mut errs);
+            validate_amounts(&s.used, &status().child("used"), &mut errs);
             return errs;
         }
         let (new, old) = (new.spec.clone().unwrap_or_default(), old.spec.clone().unwrap_or_default());
@@ -74,19 +74,19 @@ impl Strategy for Rules {
 }
 
 fn validate(s: &ResourceQuotaSpec, errs: &mut ErrorList) {
-    amounts(&s.hard, &spec().child("hard"), errs);
+    validate_amounts(&s.hard, &spec().child("hard"), errs);
     let path = spec().child("scopes");
     if s.scopes.iter().flatten().any(|scope| !SCOPES.contains(&scope.as_str())) {
         errs.push(shown::invalid(&path, &s.scopes, "unsupported scope"));
     }
     let has_scope = |scope: &str| s.scopes.iter().flatten().any(|s| s == scope);
-    if SCOPES.iter().any(|scope| has_scope(scope) && !covers(scope, s)) {
-        errs.push(shown::invalid(&path, &s.scopes, NOT_COVERED));
+    if SCOPES.iter().any(|scope| has_scope(scope) && !scope_covers_resources(scope, s)) {
+        errs.push(shown::invalid(&path, &s.scopes, UNSUPPORTED_SCOPE_ERROR));
     }
-    if conflict(has_scope) {
+    if has_conflicting_scopes(has_scope) {
         errs.push(shown::invalid(&path, &s.scopes, "conflicting scopes"));
     }
-    scope_selector(s, errs);
+    validate_scope_selector(s, errs);
 }
 
 /// Returns a warning if the quota for requests exceeds that for limits, so that it can never be used up.
@@ -98,7 +98,7 @@ fn beyond_limit(hard: &ResourceList, name: &str) -> Option<String> {
         .then(|| format!("ResourceQuota {key} ({}) should be less than limits.{name} ({limit})", request.0))
 }
 
-fn conflict(has_scope: impl Fn(&str) -> bool) -> bool {
+fn has_conflicting_scopes(has_scope: impl Fn(&str) -> bool) -> bool {
     (has_scope("BestEffort") && has_scope("NotBestEffort")) || (has_scope("Terminating") && has_scope("NotTerminating"))
 }
 
@@ -108,7 +108,7 @@ fn is_counted(name: &str) -> bool {
 }
 
 /// Returns whether the scope applies to every standard resource that the quota limits.
-fn covers(scope: &str, s: &ResourceQuotaSpec) -> bool {
+fn scope_covers_resources(scope: &str, s: &ResourceQuotaSpec) -> bool {
     let mut standard = s.hard.iter().flatten().map(|(name, _)| name.as_str()).filter(|name| is_counted(name));
     standard.all(|name| match scope {
         "BestEffort" => name == "pods",
@@ -117,12 +117,12 @@ fn covers(scope: &str, s: &ResourceQuotaSpec) -> bool {
     })
 }
 
-fn scope_selector(s: &ResourceQuotaSpec, errs: &mut ErrorList) {
+fn validate_scope_selector(s: &ResourceQuotaSpec, errs: &mut ErrorList) {
     let path = spec().child("scopeSelector.matchExpressions");
     let expressions = || s.scope_selector.iter().flat_map(|of| of.match_expressions.iter().flatten());
     // Report this only once, because the error shows the whole selector.
-    if SCOPES.iter().any(|scope| expressions().any(|e| e.scope_name == *scope) && !covers(scope, s)) {
-        errs.push(shown::invalid(&path, &s.scope_selector, NOT_COVERED));
+    if SCOPES.iter().any(|scope| expressions().any(|e| e.scope_name == *scope) && !scope_covers_resources(scope, s)) {
+        errs.push(shown::invalid(&path, &s.scope_selector, UNSUPPORTED_SCOPE_ERROR));
     }
     for e in expressions() {
         let scope = e.scope_name.as_str();
@@ -145,12 +145,12 @@ fn scope_selector(s: &ResourceQuotaSpec, errs: &mut ErrorList) {
             other => errs.push(Error::invalid(&path.child("operator"), other, "not a valid selector operator")),
         }
     }
-    if conflict(|scope| expressions().any(|e| e.scope_name == scope)) {
+    if has_conflicting_scopes(|scope| expressions().any(|e| e.scope_name == scope)) {
         errs.push(shown::invalid(&path, &s.scopes, "conflicting scopes"));
     }
 }
 
-fn amounts(list: &Option<ResourceList>, path: &Path, errs: &mut ErrorList) {
+fn validate_amounts(list: &Option<ResourceList>, path: &Path, errs: &mut ErrorList) {
     for (name, quantity) in list.iter().flatten() {
         let path = path.key(name);
         resources::resource_name(name, &path, errs);

@@ -17,11 +17,11 @@ impl Strategy for Rules {
 
     fn default(&self, object: &mut ResourceSlice) {
         let sets = object.spec.shared_counters.iter_mut().flatten().map(|set| &mut set.counters);
-        sets.flat_map(|counters| counters.values_mut()).for_each(|counter| amount(&mut counter.value));
+        sets.flat_map(|counters| counters.values_mut()).for_each(|counter| default_quantity(&mut counter.value));
         for device in object.spec.devices.iter_mut().flatten() {
-            device.capacity.iter_mut().flat_map(|all| all.values_mut()).for_each(|of| amount(&mut of.value));
+            device.capacity.iter_mut().flat_map(|all| all.values_mut()).for_each(|of| default_quantity(&mut of.value));
             let consumed = device.consumes_counters.iter_mut().flatten().flat_map(|of| of.counters.values_mut());
-            consumed.for_each(|counter| amount(&mut counter.value));
+            consumed.for_each(|counter| default_quantity(&mut counter.value));
         }
     }
 
@@ -59,7 +59,7 @@ impl Strategy for Rules {
 }
 
 /// An omitted quantity defaults to zero.
-fn amount(quantity: &mut Quantity) {
+fn default_quantity(quantity: &mut Quantity) {
     if quantity.0.is_empty() {
         *quantity = zero();
     }

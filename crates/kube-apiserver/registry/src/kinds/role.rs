@@ -10,7 +10,7 @@ pub struct Rules;
 impl Strategy for Rules {
     type Object = Role;
 
-    const PREPARES: bool = false;
+    const PREPARE_CHANGES_OBJECT: bool = false;
     const ALLOW_CREATE_ON_UPDATE: bool = true;
 
     fn validate_create(&self, object: &Role, _ctx: &Context) -> ErrorList {

@@ -14,7 +14,7 @@ pub struct Rules;
 impl Strategy for Rules {
     type Object = RuntimeClass;
 
-    const PREPARES: bool = false;
+    const PREPARE_CHANGES_OBJECT: bool = false;
     const ALLOW_CREATE_ON_UPDATE: bool = true;
     const ALLOW_UNCONDITIONAL_UPDATE: bool = false;
 

@@ -15,7 +15,7 @@ impl Strategy for Rules {
     type Object = Secret;
 
     // Defaulting has already set the type.
-    const PREPARES: bool = false;
+    const PREPARE_CHANGES_OBJECT: bool = false;
 
     fn default(&self, object: &mut Secret) {
         fill_text(&mut object.type_, "Opaque");
@@ -40,7 +40,7 @@ impl Strategy for Rules {
         if total > MAX_BYTES {
             errs.push(Error::too_long(&at, MAX_BYTES));
         }
-        by_type(object, &at, &mut errs);
+        validate_by_type(object, &at, &mut errs);
         errs
     }
 
@@ -50,7 +50,7 @@ impl Strategy for Rules {
         };
         let pem =
             |key: &str| data.get(key).map(|value| String::from_utf8_lossy(&value.0).into_owned()).unwrap_or_default();
-        let pair = pki::Pair { cert_pem: pem("tls.crt"), key_pem: pem("tls.key") };
+        let pair = pki::CertAndKey { cert_pem: pem("tls.crt"), key_pem: pem("tls.key") };
         Vec::from_iter(key_pair_error(&pair).map(|why| format!("tls: {why}")))
     }
 
@@ -71,7 +71,7 @@ impl Strategy for Rules {
 }
 
 /// Returns why the certificate and key could not be used for TLS.
-fn key_pair_error(pair: &pki::Pair) -> Option<&'static str> {
+fn key_pair_error(pair: &pki::CertAndKey) -> Option<&'static str> {
     const ANY: &str = "-----BEGIN ";
     const CERTIFICATE: &str = "-----BEGIN CERTIFICATE-----";
     const KEY: &str = "PRIVATE KEY-----";
@@ -91,7 +91,7 @@ fn key_pair_error(pair: &pki::Pair) -> Option<&'static str> {
     problems.into_iter().find_map(|(found, why)| found.then_some(why))
 }
 
-fn by_type(object: &Secret, at: &Path, errs: &mut ErrorList) {
+fn validate_by_type(object: &Secret, at: &Path, errs: &mut ErrorList) {
     let value = |key: &str| object.data.as_ref().and_then(|d| d.get(key));
     let require = |key: &str, errs: &mut ErrorList| {
         if value(key).is_none() {
@@ -99,9 +99,9 @@ fn by_type(object: &Secret, at: &Path, errs: &mut ErrorList) {
         }
     };
     match text(&object.type_) {
-        "kubernetes.io/service-account-token" => service_account(object, errs),
-        "kubernetes.io/dockercfg" => docker(object, ".dockercfg", at, errs),
-        "kubernetes.io/dockerconfigjson" => docker(object, ".dockerconfigjson", at, errs),
+        "kubernetes.io/service-account-token" => validate_service_account(object, errs),
+        "kubernetes.io/dockercfg" => validate_docker_config(object, ".dockercfg", at, errs),
+        "kubernetes.io/dockerconfigjson" => validate_docker_config(object, ".dockerconfigjson", at, errs),
         "kubernetes.io/basic-auth" if value("username").is_none() && value("password").is_none() => {
             require("username", errs);
             require("password", errs);
@@ -117,7 +117,7 @@ fn by_type(object: &Secret, at: &Path, errs: &mut ErrorList) {
     }
 }
 
-fn service_account(object: &Secret, errs: &mut ErrorList) {
+fn validate_service_account(object: &Secret, errs: &mut ErrorList) {
     const NAME: &str = "kubernetes.io/service-account.name";
     let named = object.metadata.annotations.as_ref().and_then(|a| a.get(NAME)).is_some_and(|n| !n.is_empty());
     if !named {
@@ -125,7 +125,7 @@ fn service_account(object: &Secret, errs: &mut ErrorList) {
     }
 }
 
-fn docker(object: &Secret, key: &str, at: &Path, errs: &mut ErrorList) {
+fn validate_docker_config(object: &Secret, key: &str, at: &Path, errs: &mut ErrorList) {
     let Some(value) = object.data.as_ref().and_then(|d| d.get(key)) else {
         errs.push(Error::required(&at.key(key), ""));
         return;

@@ -18,7 +18,7 @@ use crate::strategy::{Changed, Context, Strategy};
 use crate::validation::{Error, ErrorList, items, load_balancer, spec, status, text};
 use crate::warnings;
 
-const CLIENT_IP_SECONDS: i32 = 3 * 60 * 60;
+const DEFAULT_AFFINITY_SECONDS: i32 = 3 * 60 * 60;
 const TOPOLOGY_MODE: &str = "service.kubernetes.io/topology-mode";
 const OLD_HINTS: &str = "service.kubernetes.io/topology-aware-hints";
 
@@ -32,7 +32,7 @@ impl Strategy for Rules {
     fn default(&self, object: &mut Service) {
         let spec = object.spec.get_or_insert_with(ServiceSpec::default);
         fill_text(&mut spec.session_affinity, "None");
-        session_affinity(spec);
+        default_session_affinity(spec);
         fill_text(&mut spec.type_, "ClusterIP");
         spec.ports.iter_mut().flatten().for_each(default_port);
         let kind = text(&spec.type_).to_owned();
@@ -84,7 +84,7 @@ impl Strategy for Rules {
         if !ctx.status {
             sync_cluster_ips(new, Some(old));
             keep_allocated(new, old);
-            drop_unneeded(new, old);
+            drop_fields_of_old_type(new, old);
         }
     }
 
@@ -107,7 +107,7 @@ impl Strategy for Rules {
         }
         check::validate(new, &mut errs);
         if let (Some(new), Some(old)) = (&new.spec, &old.spec) {
-            check::immutable_ips(new, old, &mut errs);
+            check::validate_immutable_ips(new, old, &mut errs);
             load_balancer::immutable_fields(new, old, &mut errs);
         }
         errs
@@ -128,7 +128,7 @@ impl Strategy for Rules {
             ignored.iter().filter(|(set, ..)| *set).map(|(_, field, when)| format!("spec.{field} is ignored {when}"));
         let (inner, outer) = (spec().child("clusterIPs"), spec().child("externalIPs"));
         let all = items(&s.cluster_ips, &inner).chain(items(&s.external_ips, &outer));
-        let ip_warnings = all.filter_map(|(at, ip)| warnings::address(ip, &at));
+        let ip_warnings = all.filter_map(|(at, ip)| warnings::ip_warning(ip, &at));
         let deprecated = [
             (
                 has_ips && !headless && !external,
@@ -140,7 +140,7 @@ impl Strategy for Rules {
             ),
         ];
         let deprecated = deprecated.iter().filter(|(set, _)| *set).map(|(_, message)| (*message).to_owned());
-        let balancer = warnings::address(text(&s.load_balancer_ip), &spec().child("loadBalancerIP"));
+        let balancer = warnings::ip_warning(text(&s.load_balancer_ip), &spec().child("loadBalancerIP"));
         let path = spec().child("loadBalancerSourceRanges");
         let sources =
             items(&s.load_balancer_source_ranges, &path).filter_map(|(at, range)| warnings::range(range, &at));
@@ -155,13 +155,13 @@ impl Strategy for Rules {
     }
 }
 
-fn session_affinity(spec: &mut ServiceSpec) {
+fn default_session_affinity(spec: &mut ServiceSpec) {
     match text(&spec.session_affinity) {
         "None" => spec.session_affinity_config = None,
         "ClientIP" => {
             let config = spec.session_affinity_config.as_ref().and_then(|c| c.client_ip.as_ref());
             if config.and_then(|c| c.timeout_seconds).is_none() {
-                let client_ip = Some(ClientIPConfig { timeout_seconds: Some(CLIENT_IP_SECONDS) });
+                let client_ip = Some(ClientIPConfig { timeout_seconds: Some(DEFAULT_AFFINITY_SECONDS) });
                 spec.session_affinity_config = Some(SessionAffinityConfig { client_ip });
             }
         }
@@ -265,7 +265,7 @@ fn keep_node_ports(new: &mut ServiceSpec, old: &ServiceSpec) {
 }
 
 /// When the type changes, drops the fields that the new type does not use, unless the client has changed them.
-fn drop_unneeded(new: &mut ServiceSpec, old: &ServiceSpec) {
+fn drop_fields_of_old_type(new: &mut ServiceSpec, old: &ServiceSpec) {
     if needs_cluster_ip(old) && !needs_cluster_ip(new) {
         if text(&new.cluster_ip) == text(&old.cluster_ip) && ips(new) == ips(old) {
             new.cluster_ip = None;

@@ -16,11 +16,11 @@ impl Strategy for Rules {
     }
 
     fn prepare_create(&self, object: &mut ServiceAccount, _ctx: &Context) {
-        names_only(object);
+        keep_only_secret_names(object);
     }
 
     fn prepare_update(&self, new: &mut ServiceAccount, _old: &ServiceAccount, _ctx: &Context) {
-        names_only(new);
+        keep_only_secret_names(new);
     }
 
     fn validate_create(&self, _object: &ServiceAccount, _ctx: &Context) -> ErrorList {
@@ -41,7 +41,7 @@ impl Strategy for Rules {
 }
 
 /// Keeps only the name of each Secret reference, since the Secrets are in the ServiceAccount's namespace.
-fn names_only(object: &mut ServiceAccount) {
+fn keep_only_secret_names(object: &mut ServiceAccount) {
     for secret in object.secrets.iter_mut().flatten() {
         *secret = ObjectReference { name: secret.name.take(), ..ObjectReference::default() };
     }

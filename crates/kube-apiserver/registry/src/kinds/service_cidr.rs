@@ -31,7 +31,7 @@ impl Strategy for Rules {
 
     fn validate_create(&self, object: &ServiceCIDR, _ctx: &Context) -> ErrorList {
         let mut errs = ErrorList::new();
-        ranges(cidrs(object), &spec().child("cidrs"), &mut errs);
+        validate_ranges(cidrs(object), &spec().child("cidrs"), &mut errs);
         errs
     }
 
@@ -52,7 +52,7 @@ impl Strategy for Rules {
             errs.push(Error::invalid(&path.index(n), now.as_str(), IMMUTABLE));
         }
         if grows {
-            ranges(now, &path, &mut errs);
+            validate_ranges(now, &path, &mut errs);
         }
         errs
     }
@@ -62,7 +62,7 @@ fn cidrs(object: &ServiceCIDR) -> &[String] {
     object.spec.as_ref().and_then(|of| of.cidrs.as_deref()).unwrap_or_default()
 }
 
-fn ranges(given: &[String], path: &Path, errs: &mut ErrorList) {
+fn validate_ranges(given: &[String], path: &Path, errs: &mut ErrorList) {
     if given.is_empty() {
         errs.push(Error::required(path, "at least one CIDR required"));
     }
@@ -71,7 +71,7 @@ fn ranges(given: &[String], path: &Path, errs: &mut ErrorList) {
         return;
     }
     for (n, range) in given.iter().enumerate() {
-        check_name(range, canonical, &path.index(n), errs);
+        check_name(range, canonical_cidr_errors, &path.index(n), errs);
     }
     if let [Ok(first), Ok(second)] = given.iter().map(|range| range.parse::<IpNet>()).collect::<Vec<_>>()[..]
         && first.addr().is_ipv4() == second.addr().is_ipv4()
@@ -80,7 +80,7 @@ fn ranges(given: &[String], path: &Path, errs: &mut ErrorList) {
     }
 }
 
-fn canonical(range: &str) -> Vec<String> {
+fn canonical_cidr_errors(range: &str) -> Vec<String> {
     match range.parse::<IpNet>() {
         Ok(net) if net.to_string() != range && names::cidr(range).is_empty() => {
             vec![format!("must be in canonical form ({:?})", net.to_string())]

@@ -53,7 +53,7 @@ impl Strategy for Rules {
         fill(&mut spec.revision_history_limit, 10);
         template::template(&mut spec.template);
         for claim in spec.volume_claim_templates.iter_mut().flatten() {
-            volume::claim_storage(claim.spec.get_or_insert_default());
+            volume::default_pvc_spec(claim.spec.get_or_insert_default());
             let status = claim.status.get_or_insert_with(PersistentVolumeClaimStatus::default);
             fill_text(&mut status.phase, "Pending");
         }
@@ -72,7 +72,7 @@ impl Strategy for Rules {
     fn validate_create(&self, object: &StatefulSet, _ctx: &Context) -> ErrorList {
         let mut errs = ErrorList::new();
         validate(&object.spec, &mut errs);
-        validate_fixed(&object.spec, &mut errs);
+        validate_immutable_fields(&object.spec, &mut errs);
         errs
     }
 
@@ -83,7 +83,7 @@ impl Strategy for Rules {
             return errs;
         }
         validate(&new.spec, &mut errs);
-        if masked(&new.spec, &old.spec) != old.spec {
+        if without_allowed_changes(&new.spec, &old.spec) != old.spec {
             errs.push(Error::forbidden(&spec(), MUTABLE_FIELDS_ONLY));
         }
         errs
@@ -104,23 +104,23 @@ impl Strategy for Rules {
 }
 
 /// Returns the new spec with the allowed changes undone.
-fn masked(new: &StatefulSetSpec, old: &StatefulSetSpec) -> StatefulSetSpec {
+fn without_allowed_changes(new: &StatefulSetSpec, old: &StatefulSetSpec) -> StatefulSetSpec {
     StatefulSetSpec {
         selector: new.selector.clone(),
         service_name: new.service_name.clone(),
         pod_management_policy: new.pod_management_policy.clone(),
-        volume_claim_templates: claims_as_written(new, old),
+        volume_claim_templates: claims_without_allowed_changes(new, old),
         ..old.clone()
     }
 }
 
 /// Returns the new PVC templates without the allowed changes: equivalent notations and, unlike upstream, a larger size.
-fn claims_as_written(new: &StatefulSetSpec, old: &StatefulSetSpec) -> Option<Vec<PersistentVolumeClaim>> {
+fn claims_without_allowed_changes(new: &StatefulSetSpec, old: &StatefulSetSpec) -> Option<Vec<PersistentVolumeClaim>> {
     let mut claims = new.volume_claim_templates.clone()?;
     for (now, was) in claims.iter_mut().zip(old.volume_claim_templates.iter().flatten()) {
         let (Some(now), Some(was)) = (&mut now.spec, &was.spec) else { continue };
         // Unlike upstream, a template with both `dataSource` and `dataSourceRef` can be updated to only one of them.
-        volume::data_sources_as_before(now, was);
+        volume::keep_both_data_sources(now, was);
         let (Some(now), Some(was)) = (&mut now.resources, &was.resources) else { continue };
         resources::restore_list_notation(&mut now.requests, &was.requests);
         resources::restore_list_notation(&mut now.limits, &was.limits);
@@ -151,12 +151,12 @@ fn validate(s: &StatefulSetSpec, errs: &mut ErrorList) {
     maybe_non_negative(start, &spec().child("ordinals").child("start"), errs);
     check::workload(&s.selector, &s.template, "statefulset", errs);
     let path = spec().child("template");
-    check::template(&with_claims(s), &path, errs);
-    check::long_running(&s.template, "StatefulSet", &path, errs);
+    check::template(&template_with_pvc_volumes(s), &path, errs);
+    check::check_long_running(&s.template, "StatefulSet", &path, errs);
 }
 
 /// Validates the immutable fields, which updates need not check again.
-fn validate_fixed(s: &StatefulSetSpec, errs: &mut ErrorList) {
+fn validate_immutable_fields(s: &StatefulSetSpec, errs: &mut ErrorList) {
     maybe_name(text(&s.service_name), names::dns_label, &spec().child("serviceName"), errs);
     for (path, claim) in items(&s.volume_claim_templates, &spec().child("volumeClaimTemplates")) {
         let claim = claim.spec.clone().unwrap_or_default();
@@ -164,7 +164,7 @@ fn validate_fixed(s: &StatefulSetSpec, errs: &mut ErrorList) {
     }
 }
 
-fn with_claims(s: &StatefulSetSpec) -> PodTemplateSpec {
+fn template_with_pvc_volumes(s: &StatefulSetSpec) -> PodTemplateSpec {
     let mut template = s.template.clone();
     let pod = template.spec.get_or_insert_default();
     // The StatefulSet controller overwrites the hostname and subdomain, so they are not validated.

@@ -15,7 +15,7 @@ pub struct Rules;
 impl Strategy for Rules {
     type Object = StorageClass;
 
-    const PREPARES: bool = false;
+    const PREPARE_CHANGES_OBJECT: bool = false;
 
     fn default(&self, object: &mut StorageClass) {
         fill(&mut object.reclaim_policy, "Delete".to_owned());
@@ -25,11 +25,11 @@ impl Strategy for Rules {
     fn validate_create(&self, object: &StorageClass, _ctx: &Context) -> ErrorList {
         let mut errs = ErrorList::new();
         required_name(&object.provisioner.to_lowercase(), names::qualified_name, &Path::new("provisioner"), &mut errs);
-        super::volume_attributes_class::parameters(&object.parameters, &Path::new("parameters"), &mut errs);
+        super::volume_attributes_class::validate_parameters(&object.parameters, &Path::new("parameters"), &mut errs);
         maybe_one_of(text(&object.reclaim_policy), &["Delete", "Retain"], &Path::new("reclaimPolicy"), &mut errs);
         let modes = ["Immediate", "WaitForFirstConsumer"];
         supported(text(&object.volume_binding_mode), &modes, &Path::new("volumeBindingMode"), &mut errs);
-        topologies(object, &mut errs);
+        validate_topologies(object, &mut errs);
         errs
     }
 
@@ -60,7 +60,7 @@ impl Strategy for Rules {
     }
 }
 
-fn topologies(object: &StorageClass, errs: &mut ErrorList) {
+fn validate_topologies(object: &StorageClass, errs: &mut ErrorList) {
     // Upstream rejects an empty term as a duplicate.
     let mut seen = BTreeSet::from([BTreeSet::new()]);
     for (path, term) in items(&object.allowed_topologies, &Path::new("allowedTopologies")) {

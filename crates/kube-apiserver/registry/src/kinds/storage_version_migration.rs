@@ -33,8 +33,8 @@ impl Strategy for Rules {
         if target.resource.is_empty() {
             errs.push(Error::required(&path.child("resource"), "resource is required to be set"));
         }
-        name(&target.resource, api::names::dns_1035_label, &path.child("resource"), &mut errs);
-        name(&target.group, api::names::dns_1123_subdomain, &path.child("group"), &mut errs);
+        validate_name(&target.resource, api::names::dns_1035_label, &path.child("resource"), &mut errs);
+        validate_name(&target.group, api::names::dns_1123_subdomain, &path.child("group"), &mut errs);
         errs
     }
 
@@ -55,7 +55,7 @@ impl Strategy for Rules {
     }
 }
 
-fn name(value: &str, rule: fn(&str) -> Vec<String>, path: &Path, errs: &mut ErrorList) {
+fn validate_name(value: &str, rule: fn(&str) -> Vec<String>, path: &Path, errs: &mut ErrorList) {
     if !value.is_empty() {
         push_joined(&rule(value), value, path, errs);
     }
@@ -72,7 +72,7 @@ fn validate_status(new: &StorageVersionMigration, old: &StorageVersionMigration)
         errs.push(Error::invalid(&path, version, IMMUTABLE));
     }
     let path = status().child("conditions");
-    condition::conditions(&now.conditions, &path, &mut errs);
+    condition::validate_conditions(&now.conditions, &path, &mut errs);
     let outcome = |type_: &str| {
         [&now, &before].map(|of| of.conditions.iter().flatten().any(|it| it.type_ == type_ && it.status == "True"))
     };

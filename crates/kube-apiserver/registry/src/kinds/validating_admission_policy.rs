@@ -12,7 +12,7 @@ use schema::cel::{ResultType, Scope};
 use crate::defaults::fill;
 use crate::strategy::{Context, Strategy};
 use crate::validation::admission::{
-    Environment, FAILURE_POLICIES, conditions, expression, matching, message_expression, policy,
+    Environment, FAILURE_POLICIES, expression, matching, policy, validate_conditions, validate_message_expression,
 };
 use crate::validation::{
     Error, ErrorList, Path, absent_or_one_of, check_name, condition, items, required, spec, status, supported, text,
@@ -70,10 +70,10 @@ impl Strategy for Rules {
 
 fn validate(name: &str, of: &ValidatingAdmissionPolicySpec, errs: &mut ErrorList) {
     supported(text(&of.failure_policy), FAILURE_POLICIES, &spec().child("failurePolicy"), errs);
-    of.param_kind.iter().for_each(|kind| policy::param_kind(kind, &spec().child("paramKind"), errs));
+    of.param_kind.iter().for_each(|kind| policy::validate_param_kind(kind, &spec().child("paramKind"), errs));
     matching::constraints(&of.match_constraints, &spec().child("matchConstraints"), matching::check, errs);
     let conditional = Scope { params: of.param_kind.is_some(), ..Scope::default() };
-    conditions(&of.match_conditions, conditional, &spec().child("matchConditions"), errs);
+    validate_conditions(&of.match_conditions, conditional, &spec().child("matchConditions"), errs);
     let scope = Scope { variables: of.variables.is_some(), ..conditional };
     let env = &policy::variables(&of.variables, scope, &spec().child("variables"), errs);
     let (rules, annotations) = (spec().child("validations"), spec().child("auditAnnotations"));
@@ -82,11 +82,11 @@ fn validate(name: &str, of: &ValidatingAdmissionPolicySpec, errs: &mut ErrorList
         errs.push(Error::required(&rules, NO_RULES));
         errs.push(Error::required(&annotations, NO_RULES));
     }
-    items(&of.validations, &rules).for_each(|(path, rule)| validation(rule, env, &path, errs));
-    audit_annotations(name, &of.audit_annotations, env, &annotations, errs);
+    items(&of.validations, &rules).for_each(|(path, rule)| validate_validation(rule, env, &path, errs));
+    validate_audit_annotations(name, &of.audit_annotations, env, &annotations, errs);
 }
 
-fn validation(rule: &Validation, env: &Environment, path: &Path, errs: &mut ErrorList) {
+fn validate_validation(rule: &Validation, env: &Environment, path: &Path, errs: &mut ErrorList) {
     expression(&rule.expression, env, ResultType::Bool, "expression is not specified", &path.child("expression"), errs);
     let (message, at) = (text(&rule.message), path.child("message"));
     if !message.is_empty() && message.trim().is_empty() {
@@ -98,12 +98,12 @@ fn validation(rule: &Validation, env: &Environment, path: &Path, errs: &mut Erro
     if !message.is_empty() && message.trim().is_empty() {
         errs.push(Error::invalid(&at, message, "must be non-empty if specified"));
     } else if !message.is_empty() {
-        message_expression(message, env, &at, errs);
+        validate_message_expression(message, env, &at, errs);
     }
     absent_or_one_of(&rule.reason, REASONS, &path.child("reason"), errs);
 }
 
-fn audit_annotations(
+fn validate_audit_annotations(
     name: &str,
     list: &Option<Vec<AuditAnnotation>>,
     env: &Environment,
@@ -137,10 +137,10 @@ fn audit_annotations(
 
 fn validate_status(of: &ValidatingAdmissionPolicyStatus) -> ErrorList {
     let mut errs = ErrorList::new();
-    condition::conditions(&of.conditions, &status().child("conditions"), &mut errs);
+    condition::validate_conditions(&of.conditions, &status().child("conditions"), &mut errs);
     if let Some(checked) = &of.type_checking {
         for (path, found) in items(&checked.expression_warnings, &status().child("typeChecking.expressionWarnings")) {
-            field_ref(&found.field_ref, &path.child("fieldRef"), &mut errs);
+            validate_field_ref(&found.field_ref, &path.child("fieldRef"), &mut errs);
             required(&found.warning, &path.child("warning"), &mut errs);
         }
     }
@@ -148,7 +148,7 @@ fn validate_status(of: &ValidatingAdmissionPolicyStatus) -> ErrorList {
 }
 
 /// Validates a JSONPath loosely: only the first character of each word, up to the first bracket or quote.
-fn field_ref(given: &str, path: &Path, errs: &mut ErrorList) {
+fn validate_field_ref(given: &str, path: &Path, errs: &mut ErrorList) {
     required(given, path, errs);
     let words = given.split(['[', '\'', '"']).take(1).flat_map(str::split_whitespace);
     let mut firsts = words.filter_map(|word| word.chars().next());

@@ -20,7 +20,7 @@ pub struct Rules;
 impl Strategy for Rules {
     type Object = ValidatingAdmissionPolicyBinding;
 
-    const PREPARES: bool = false;
+    const PREPARE_CHANGES_OBJECT: bool = false;
     const HAS_GENERATION: bool = true;
     const ALLOW_UNCONDITIONAL_UPDATE: bool = false;
 
@@ -37,12 +37,12 @@ impl Strategy for Rules {
 
 fn validate(of: &ValidatingAdmissionPolicyBindingSpec, errs: &mut ErrorList) {
     required_name(&of.policy_name, names::dns_subdomain, &spec().child("policyName"), errs);
-    of.param_ref.iter().for_each(|given| policy::param_ref(given, &spec().child("paramRef"), errs));
+    of.param_ref.iter().for_each(|given| policy::validate_param_ref(given, &spec().child("paramRef"), errs));
     of.match_resources.iter().for_each(|given| matching::check(given, &spec().child("matchResources"), errs));
-    actions(&of.validation_actions, &spec().child("validationActions"), errs);
+    validate_actions(&of.validation_actions, &spec().child("validationActions"), errs);
 }
 
-fn actions(given: &[String], path: &Path, errs: &mut ErrorList) {
+fn validate_actions(given: &[String], path: &Path, errs: &mut ErrorList) {
     let mut seen = BTreeSet::new();
     for (n, action) in given.iter().enumerate() {
         supported(action, ACTIONS, &path.index(n), errs);

@@ -11,7 +11,7 @@ pub struct Rules;
 impl Strategy for Rules {
     type Object = ValidatingWebhookConfiguration;
 
-    const PREPARES: bool = false;
+    const PREPARE_CHANGES_OBJECT: bool = false;
     const HAS_GENERATION: bool = true;
     const ALLOW_UNCONDITIONAL_UPDATE: bool = false;
 
@@ -26,7 +26,7 @@ impl Strategy for Rules {
     fn validate_create(&self, object: &ValidatingWebhookConfiguration, _ctx: &Context) -> ErrorList {
         let mut errs = ErrorList::new();
         let hooks = object.webhooks.iter().flatten().cloned();
-        webhook::webhooks(&hooks.map(webhook::as_mutating).collect::<Vec<MutatingWebhook>>(), &mut errs);
+        webhook::validate_webhooks(&hooks.map(webhook::as_mutating).collect::<Vec<MutatingWebhook>>(), &mut errs);
         errs
     }
 }

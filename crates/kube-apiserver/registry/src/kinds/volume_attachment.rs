@@ -57,17 +57,17 @@ fn validate(object: &VolumeAttachment) -> ErrorList {
     let mut errs = ErrorList::new();
     let of = &object.spec;
     required(&of.attacher, &spec().child("attacher"), &mut errs);
-    source(&of.source, &spec().child("source"), &mut errs);
+    validate_source(&of.source, &spec().child("source"), &mut errs);
     check_name(&of.node_name, names::dns_subdomain, &spec().child("nodeName"), &mut errs);
     if let Some(of) = &object.status {
-        metadata(of, &mut errs);
-        failure(of.attach_error.as_ref(), &status().child("attachError"), &mut errs);
-        failure(of.detach_error.as_ref(), &status().child("detachError"), &mut errs);
+        validate_attachment_metadata(of, &mut errs);
+        validate_volume_error(of.attach_error.as_ref(), &status().child("attachError"), &mut errs);
+        validate_volume_error(of.detach_error.as_ref(), &status().child("detachError"), &mut errs);
     }
     errs
 }
 
-fn source(source: &VolumeAttachmentSource, path: &Path, errs: &mut ErrorList) {
+fn validate_source(source: &VolumeAttachmentSource, path: &Path, errs: &mut ErrorList) {
     let one = "must specify exactly one of inlineVolumeSpec and persistentVolumeName";
     match (&source.inline_volume_spec, &source.persistent_volume_name) {
         (None, None) => errs.push(Error::required(path, one)),
@@ -76,13 +76,13 @@ fn source(source: &VolumeAttachmentSource, path: &Path, errs: &mut ErrorList) {
             let detail = "must specify non empty persistentVolumeName";
             errs.push(Error::required(&path.child("persistentVolumeName"), detail));
         }
-        (Some(volume), None) => inline(volume, &path.child("inlineVolumeSpec"), errs),
+        (Some(volume), None) => validate_inline_volume(volume, &path.child("inlineVolumeSpec"), errs),
         _ => {}
     }
 }
 
 /// An inline volume must have a CSI source, and none of the fields that bind a PV to a PVC.
-fn inline(volume: &PersistentVolumeSpec, path: &Path, errs: &mut ErrorList) {
+fn validate_inline_volume(volume: &PersistentVolumeSpec, path: &Path, errs: &mut ErrorList) {
     const INLINE_CONTEXT: &str = "in the context of inline volumes";
     let for_claims = [
         (volume.claim_ref.is_some(), "claimRef"),
@@ -93,11 +93,11 @@ fn inline(volume: &PersistentVolumeSpec, path: &Path, errs: &mut ErrorList) {
     forbid_set(&for_claims, &format!("may not be specified {INLINE_CONTEXT}"), path, errs);
     if let Some(csi) = &volume.csi {
         volume_driver::sources(&serde_json::json!({"csi": csi}), path, errs);
-        persistent_volume::csi(csi, &path.child("csi"), errs);
+        persistent_volume::validate_csi(csi, &path.child("csi"), errs);
     } else {
         errs.push(Error::required(&path.child("csi"), &format!("has to be specified {INLINE_CONTEXT}")));
     }
-    persistent_volume::single_source(volume, path, errs);
+    persistent_volume::validate_single_source(volume, path, errs);
     volume_claim::access_modes(&volume.access_modes, &path.child("accessModes"), errs);
     if !matches!(text(&volume.persistent_volume_reclaim_policy), "" | "Retain") {
         let detail = format!("may only be Retain {INLINE_CONTEXT}");
@@ -109,7 +109,7 @@ fn inline(volume: &PersistentVolumeSpec, path: &Path, errs: &mut ErrorList) {
     }
 }
 
-fn metadata(of: &VolumeAttachmentStatus, errs: &mut ErrorList) {
+fn validate_attachment_metadata(of: &VolumeAttachmentStatus, errs: &mut ErrorList) {
     let path = status().child("attachmentMetadata");
     let size: usize = of.attachment_metadata.iter().flatten().map(|(k, v)| k.len() + v.len()).sum();
     if size > MAX_METADATA_BYTES {
@@ -117,7 +117,7 @@ fn metadata(of: &VolumeAttachmentStatus, errs: &mut ErrorList) {
     }
 }
 
-fn failure(error: Option<&VolumeError>, path: &Path, errs: &mut ErrorList) {
+fn validate_volume_error(error: Option<&VolumeError>, path: &Path, errs: &mut ErrorList) {
     if let Some(code) = error.and_then(|error| error.error_code).filter(|code| *code < 0) {
         errs.push(Error::invalid(&path.child("errorCode"), code, "must be between 0 and 2147483647, inclusive"));
     }

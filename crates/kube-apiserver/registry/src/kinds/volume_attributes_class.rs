@@ -15,7 +15,7 @@ pub struct Rules;
 impl Strategy for Rules {
     type Object = VolumeAttributesClass;
 
-    const PREPARES: bool = false;
+    const PREPARE_CHANGES_OBJECT: bool = false;
 
     fn validate_create(&self, object: &VolumeAttributesClass, _ctx: &Context) -> ErrorList {
         let mut errs = ErrorList::new();
@@ -24,7 +24,7 @@ impl Strategy for Rules {
         if object.parameters.as_ref().is_none_or(BTreeMap::is_empty) {
             errs.push(Error::required(&path, "must contain at least one key/value pair"));
         }
-        parameters(&object.parameters, &path, &mut errs);
+        validate_parameters(&object.parameters, &path, &mut errs);
         errs
     }
 
@@ -41,7 +41,7 @@ impl Strategy for Rules {
 }
 
 /// Validates the parameters of a VolumeAttributesClass or a StorageClass.
-pub(super) fn parameters(given: &Option<BTreeMap<String, String>>, path: &Path, errs: &mut ErrorList) {
+pub(super) fn validate_parameters(given: &Option<BTreeMap<String, String>>, path: &Path, errs: &mut ErrorList) {
     let none = BTreeMap::new();
     let given = given.as_ref().unwrap_or(&none);
     if given.len() > MAX_PARAMETERS {

@@ -2,7 +2,7 @@
 
 use api::workloads::{PodGroupTemplate, TypedLocalObjectReference, Workload};
 
-use super::pod_group::policy;
+use super::pod_group::validate_policy;
 use crate::strategy::{Context, Strategy};
 use crate::validation::{Error, ErrorList, Path, immutable, maybe_name, names, repeated, required_name, spec, text};
 
@@ -13,7 +13,7 @@ pub struct Rules;
 impl Strategy for Rules {
     type Object = Workload;
 
-    const PREPARES: bool = false;
+    const PREPARE_CHANGES_OBJECT: bool = false;
 
     /// Drops the fields that depend on other feature gates, which cannot be switched on.
     fn default(&self, object: &mut Workload) {
@@ -26,9 +26,9 @@ impl Strategy for Rules {
     fn validate_create(&self, object: &Workload, _ctx: &Context) -> ErrorList {
         let mut errs = ErrorList::new();
         if let Some(reference) = &object.spec.controller_ref {
-            controller(reference, &spec().child("controllerRef"), &mut errs);
+            validate_controller(reference, &spec().child("controllerRef"), &mut errs);
         }
-        templates(&object.spec.pod_group_templates, &spec().child("podGroupTemplates"), &mut errs);
+        validate_templates(&object.spec.pod_group_templates, &spec().child("podGroupTemplates"), &mut errs);
         errs
     }
 
@@ -41,12 +41,12 @@ impl Strategy for Rules {
     }
 }
 
-fn controller(reference: &TypedLocalObjectReference, path: &Path, errs: &mut ErrorList) {
+fn validate_controller(reference: &TypedLocalObjectReference, path: &Path, errs: &mut ErrorList) {
     maybe_name(text(&reference.api_group), names::dns_subdomain, &path.child("apiGroup"), errs);
     crate::validation::reference::kind_and_name(&reference.kind, &reference.name, path, errs);
 }
 
-fn templates(list: &[PodGroupTemplate], path: &Path, errs: &mut ErrorList) {
+fn validate_templates(list: &[PodGroupTemplate], path: &Path, errs: &mut ErrorList) {
     match list.len() {
         0 => return errs.push(Error::required(path, "")),
         count if count > MAX_TEMPLATES => return errs.push(Error::too_many(path, count, MAX_TEMPLATES)),
@@ -57,6 +57,6 @@ fn templates(list: &[PodGroupTemplate], path: &Path, errs: &mut ErrorList) {
     }
     for (at, template) in list.iter().enumerate() {
         required_name(&template.name, names::dns_label, &path.index(at).child("name"), errs);
-        policy(&template.scheduling_policy, &path.index(at).child("schedulingPolicy"), errs);
+        validate_policy(&template.scheduling_policy, &path.index(at).child("schedulingPolicy"), errs);
     }
 }

@@ -15,7 +15,7 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 
 use crate::validation::text;
 use checks::{Check, TABLE};
-use subject::Subject;
+use subject::PodUnderCheck;
 
 pub const PREFIX: &str = "pod-security.kubernetes.io/";
 
@@ -49,7 +49,7 @@ pub struct Policy {
 
 /// A violation: a short reason such as `privileged`, and its details.
 #[derive(Clone, Debug, PartialEq)]
-pub struct Finding {
+pub struct Violation {
     pub reason: &'static str,
     pub detail: String,
 }
@@ -63,12 +63,12 @@ impl Default for Policy {
 
 impl Policy {
     pub fn of<'a>(label: impl Fn(&str) -> Option<&'a str>) -> (Self, ErrorList) {
-        Self::default().under(label)
+        Self::default().with_namespace_labels(label)
     }
 
     /// Returns this policy, overridden by a namespace's labels. An invalid label selects the strictest standard for
     /// enforcement, and none for warnings.
-    pub fn under<'a>(self, label: impl Fn(&str) -> Option<&'a str>) -> (Self, ErrorList) {
+    pub fn with_namespace_labels<'a>(self, label: impl Fn(&str) -> Option<&'a str>) -> (Self, ErrorList) {
         let mut errs = ErrorList::new();
         let mut standard = |mode: &str, default: Standard, otherwise: Level| {
             let mut read = |name: String, parse: &dyn Fn(&str) -> Result<(), &'static str>| {
@@ -138,7 +138,7 @@ impl Version {
 impl Standard {
     /// Returns the standard that a server of this version checks: `latest` and later versions mean its own.
     #[must_use]
-    pub fn at(self, server: features::Version) -> Self {
+    pub fn for_server_version(self, server: features::Version) -> Self {
         let minor = server.minor().into();
         if self.version.is_since(minor) { Self { version: Version::Minor(minor), ..self } } else { self }
     }
@@ -155,8 +155,8 @@ impl fmt::Display for Standard {
 }
 
 /// Returns the violations of a standard in a pod or pod template.
-pub fn check(standard: Standard, metadata: &ObjectMeta, spec: &PodSpec) -> Vec<Finding> {
-    let pod = Subject::new(metadata, spec);
+pub fn check(standard: Standard, metadata: &ObjectMeta, spec: &PodSpec) -> Vec<Violation> {
+    let pod = PodUnderCheck::new(metadata, spec);
     let applies = |check: &&Check| check.level <= standard.level && check.revision(standard.version).is_some();
     let replaced: Vec<&str> = TABLE.iter().filter(applies).flat_map(|check| check.replaces).copied().collect();
     let applicable = TABLE.iter().filter(applies).filter(|check| !replaced.contains(&check.id));
@@ -164,8 +164,8 @@ pub fn check(standard: Standard, metadata: &ObjectMeta, spec: &PodSpec) -> Vec<F
 }
 
 /// Formats violations like `privileged (container "c" must not set securityContext.privileged=true), hostPort (..)`
-pub fn details(findings: &[Finding]) -> String {
-    let one = |finding: &Finding| format!("{} ({})", finding.reason, finding.detail);
+pub fn details(findings: &[Violation]) -> String {
+    let one = |finding: &Violation| format!("{} ({})", finding.reason, finding.detail);
     findings.iter().map(one).collect::<Vec<_>>().join(", ")
 }
 
@@ -179,7 +179,7 @@ pub fn warnings(
     let mut violating: BTreeMap<String, Vec<String>> = BTreeMap::new();
     for pod in pods {
         let Some(spec) = &pod.spec else { continue };
-        let findings = check(standard.at(server), &pod.metadata, spec);
+        let findings = check(standard.for_server_version(server), &pod.metadata, spec);
         if !findings.is_empty() {
             let reasons: Vec<&str> = findings.iter().map(|finding| finding.reason).collect();
             violating.entry(reasons.join(", ")).or_default().push(text(&pod.metadata.name).to_owned());

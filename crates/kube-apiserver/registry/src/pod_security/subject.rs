@@ -7,7 +7,7 @@ use k8s_openapi::api::core::v1::{
 };
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 
-pub struct Subject<'a> {
+pub struct PodUnderCheck<'a> {
     pub metadata: &'a ObjectMeta,
     pub spec: &'a PodSpec,
     /// Init containers first, ephemeral ones last.
@@ -35,7 +35,7 @@ macro_rules! container {
     };
 }
 
-impl<'a> Subject<'a> {
+impl<'a> PodUnderCheck<'a> {
     pub fn new(metadata: &'a ObjectMeta, spec: &'a PodSpec) -> Self {
         let regular = spec.init_containers.iter().flatten().chain(&spec.containers).map(|c| container!(c));
         let containers = regular.chain(spec.ephemeral_containers.iter().flatten().map(|c| container!(c))).collect();
@@ -81,14 +81,14 @@ pub fn containers(names: &[&str]) -> String {
 }
 
 /// Describes where a field is set, such as `pod and container "a"`. Returns `None` if it is set nowhere.
-pub fn setters(pod: bool, names: &[&str]) -> Option<String> {
+pub fn describe_where_set(pod: bool, names: &[&str]) -> Option<String> {
     let own = pod.then(|| "pod".to_owned());
     let parts: Vec<String> = own.into_iter().chain((!names.is_empty()).then(|| containers(names))).collect();
     (!parts.is_empty()).then(|| parts.join(" and "))
 }
 
 /// Formats a message like `container "a" uses hostPort 80`, in singular or plural.
-pub fn uses(names: &[&str], one: &str, many: &str, what: &BTreeSet<String>, list: &str) -> String {
+pub fn describe_usage(names: &[&str], one: &str, many: &str, what: &BTreeSet<String>, list: &str) -> String {
     let uses = plural("uses", "use", names.len());
     format!("{} {uses} {} {list}", containers(names), plural(one, many, what.len()))
 }

@@ -81,7 +81,7 @@ fn the_sysctls_of_1_37_need_that_policy_version_and_that_server() {
     let pod = pod(json!({"securityContext": {"sysctls": names.map(|name| json!({"name": name, "value": "1"}))}}));
     let allowed = |server| {
         let versions = [Version::Minor(36), Version::Minor(37), Version::Latest];
-        versions.map(|version| found(standard(Level::Baseline, version).at(server), &pod).is_empty())
+        versions.map(|version| found(standard(Level::Baseline, version).for_server_version(server), &pod).is_empty())
     };
     assert_eq!(allowed(features::Version::V1_36), [false; 3]);
     assert_eq!(allowed(features::Version::V1_37), [false, true, true]);

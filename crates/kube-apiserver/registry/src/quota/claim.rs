@@ -5,17 +5,17 @@ use std::collections::BTreeSet;
 use api::quantity::{Format, Quantity};
 use k8s_openapi::api::core::v1::{PersistentVolumeClaim, ScopedResourceSelectorRequirement as Requirement};
 
-use super::selects;
+use super::scope_matches;
 use crate::amounts::Amounts;
 use crate::validation::text;
 
 const CLAIMS: &str = "persistentvolumeclaims";
 const STORAGE: &str = "requests.storage";
 /// Follows the class name in quota resources such as `gold.storageclass.storage.k8s.io/requests.storage`.
-const OF_CLASS: &str = ".storageclass.storage.k8s.io/";
+const STORAGE_CLASS_INFIX: &str = ".storageclass.storage.k8s.io/";
 
-pub(crate) fn is_measured(name: &str) -> bool {
-    let name = name.split_once(OF_CLASS).map_or(name, |(_, name)| name);
+pub(crate) fn is_quota_resource(name: &str) -> bool {
+    let name = name.split_once(STORAGE_CLASS_INFIX).map_or(name, |(_, name)| name);
     matches!(name, CLAIMS | STORAGE)
 }
 
@@ -30,7 +30,7 @@ pub fn usage(claim: &PersistentVolumeClaim) -> Amounts {
     if !class.is_empty() {
         for name in [CLAIMS, STORAGE] {
             if let Some(amount) = amounts.get(name) {
-                amounts.set(format!("{class}{OF_CLASS}{name}"), amount);
+                amounts.set(format!("{class}{STORAGE_CLASS_INFIX}{name}"), amount);
             }
         }
     }
@@ -53,9 +53,9 @@ pub fn is_in_scope(claim: &PersistentVolumeClaim, scope: &Requirement) -> bool {
     }
     let classes = attributes_classes(claim);
     if classes.is_empty() {
-        return selects(scope, None);
+        return scope_matches(scope, None);
     }
-    classes.into_iter().any(|class| selects(scope, Some(class)))
+    classes.into_iter().any(|class| scope_matches(scope, Some(class)))
 }
 
 /// Returns the desired, the current and the in-progress VolumeAttributesClass.

@@ -14,7 +14,7 @@ const OF_CLASS: &str = ".deviceclass.resource.k8s.io/devices";
 /// A request for all devices is charged the most that a claim can be allocated.
 const MAX_ALLOCATED: i64 = 32;
 
-pub(crate) fn is_measured(name: &str) -> bool {
+pub(crate) fn is_quota_resource(name: &str) -> bool {
     name.ends_with(OF_CLASS)
 }
 
@@ -50,15 +50,15 @@ pub fn as_extended(claim: &ResourceClaim, classes: &[&DeviceClass], pod: Option<
 fn max_devices(request: &DeviceRequest) -> Amounts {
     let mut max = Amounts::default();
     if let Some(exact) = &request.exactly {
-        max.raise(&devices(&exact.device_class_name, text(&exact.allocation_mode), exact.count));
+        max.max_with(&device_usage(&exact.device_class_name, text(&exact.allocation_mode), exact.count));
     }
     for one in request.first_available.iter().flatten() {
-        max.raise(&devices(&one.device_class_name, text(&one.allocation_mode), one.count));
+        max.max_with(&device_usage(&one.device_class_name, text(&one.allocation_mode), one.count));
     }
     max
 }
 
-fn devices(class: &str, mode: &str, count: Option<i64>) -> Amounts {
+fn device_usage(class: &str, mode: &str, count: Option<i64>) -> Amounts {
     let count = if mode == "All" { MAX_ALLOCATED } else { count.unwrap_or(1) };
     Amounts::from_iter([(format!("{class}{OF_CLASS}"), Quantity::from_value(count, Format::DecimalSi))])
 }

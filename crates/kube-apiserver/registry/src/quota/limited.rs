@@ -4,7 +4,7 @@ use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{ResourceQuota, ScopedResourceSelectorRequirement as Requirement};
 use serde::Deserialize;
 
-use super::{Demand, Subject, resource_name};
+use super::{Demand, QuotaObject, resource_name};
 use crate::amounts::Amounts;
 
 #[derive(Clone, Debug, Default, Deserialize)]
@@ -23,7 +23,7 @@ struct LimitedResource {
 }
 
 impl LimitedResources {
-    fn of<'a>(&'a self, resource: &'a str) -> impl Iterator<Item = &'a LimitedResource> {
+    fn entries_for<'a>(&'a self, resource: &'a str) -> impl Iterator<Item = &'a LimitedResource> {
         self.0.iter().filter(move |limited| resource_name(&limited.api_group, &limited.resource) == resource)
     }
 
@@ -38,8 +38,8 @@ impl LimitedResources {
     }
 
     /// Returns whether [`Self::check`] can reject an object of this resource.
-    pub fn concerns(&self, resource: &str) -> bool {
-        self.of(resource).next().is_some()
+    pub fn applies_to(&self, resource: &str) -> bool {
+        self.entries_for(resource).next().is_some()
             || matches!(resource, "pods" | "persistentvolumeclaims") && self.scopes().next().is_some()
     }
 
@@ -59,7 +59,8 @@ impl LimitedResources {
         let covering = quotas.iter().filter(|quota| subject.is_covered_by(quota));
         let limits =
             Vec::from_iter(covering.filter_map(|quota| Some(Amounts::of(quota.status.as_ref()?.hard.as_ref()))));
-        let patterns = Vec::from_iter(self.of(resource).flat_map(|limited| limited.match_contains.iter().flatten()));
+        let patterns =
+            Vec::from_iter(self.entries_for(resource).flat_map(|limited| limited.match_contains.iter().flatten()));
         let uncovered = Vec::from_iter(usage.names().filter(|name| {
             patterns.iter().any(|pattern| name.contains(pattern.as_str()))
                 && limits.iter().all(|hard| hard.get(name).is_none())
@@ -82,7 +83,7 @@ impl LimitedResources {
 }
 
 /// Returns whether a quota has a scope of this name that matches the object.
-fn selects_by(quota: &ResourceQuota, name: &str, subject: &Subject<'_>) -> bool {
+fn selects_by(quota: &ResourceQuota, name: &str, subject: &QuotaObject<'_>) -> bool {
     let Some(spec) = &quota.spec else { return false };
     let exists = Requirement { operator: "Exists".to_owned(), scope_name: name.to_owned(), values: None };
     let listed = spec.scopes.iter().flatten().any(|scope| scope == name).then_some(&exists);
@@ -99,7 +100,7 @@ mod tests {
     fn check(limited: &Value, quota: &Value, class: &str, is_update: bool) -> Result<(), String> {
         let limited = LimitedResources::deserialize(json!([limited])).expect("valid");
         let pod = json!({"spec": {"containers": [{"name": "c"}], "priorityClassName": class}});
-        let new = Subject::read("pods", &pod).expect("a pod");
+        let new = QuotaObject::read("pods", &pod).expect("a pod");
         let demand = Demand { old: is_update.then(|| new.clone()), new, lenient: false };
         limited.check("pods", &[ResourceQuota::deserialize(quota).expect("a quota")], &demand, Timestamp::UNIX_EPOCH)
     }

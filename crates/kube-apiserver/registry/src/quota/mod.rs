@@ -28,11 +28,11 @@ use crate::validation::text;
 /// The resource name of ResourceClaims in quotas.
 pub const DEVICE_CLAIMS: &str = "resourceclaims.resource.k8s.io";
 /// The resources that are also counted by their plain names, which predate `count/`.
-const OLD_NAMES: [&str; 4] = ["configmaps", "replicationcontrollers", "resourcequotas", "secrets"];
+const LEGACY_COUNT_NAMES: [&str; 4] = ["configmaps", "replicationcontrollers", "resourcequotas", "secrets"];
 
 /// The objects that a name in a quota tracks.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Tracked<'a> {
+pub enum TrackedKind<'a> {
     Pods,
     Services,
     Claims,
@@ -41,7 +41,7 @@ pub enum Tracked<'a> {
     Objects(&'a str),
 }
 
-impl<'a> Tracked<'a> {
+impl<'a> TrackedKind<'a> {
     /// Classifies a resource by its quota name.
     pub fn of(resource: &'a str) -> Self {
         match resource {
@@ -61,14 +61,14 @@ impl<'a> Tracked<'a> {
 }
 
 /// Returns the objects that a name in a quota tracks, or `None` for an unknown name.
-pub fn tracked(name: &str) -> Option<Tracked<'_>> {
+pub fn tracked(name: &str) -> Option<TrackedKind<'_>> {
     match name.strip_prefix("count/") {
-        Some(resource) => Some(Tracked::of(resource)),
-        None if OLD_NAMES.contains(&name) => Some(Tracked::Objects(name)),
-        None if claim::is_measured(name) => Some(Tracked::Claims),
-        None if devices::is_measured(name) => Some(Tracked::DeviceClaims),
-        None if service::is_measured(name) => Some(Tracked::Services),
-        None if pod::is_measured(name) => Some(Tracked::Pods),
+        Some(resource) => Some(TrackedKind::of(resource)),
+        None if LEGACY_COUNT_NAMES.contains(&name) => Some(TrackedKind::Objects(name)),
+        None if claim::is_quota_resource(name) => Some(TrackedKind::Claims),
+        None if devices::is_quota_resource(name) => Some(TrackedKind::DeviceClaims),
+        None if service::is_quota_resource(name) => Some(TrackedKind::Services),
+        None if pod::is_quota_resource(name) => Some(TrackedKind::Pods),
         None => None,
     }
 }
@@ -79,24 +79,24 @@ pub fn resource_name(group: &str, plural: &str) -> String {
 }
 
 /// Returns whether a quota has any limit that applies to objects of this resource.
-pub fn concerns(quota: &ResourceQuota, resource: &str) -> bool {
+pub fn limits_resource(quota: &ResourceQuota, resource: &str) -> bool {
     let hard = quota.status.iter().flat_map(|s| s.hard.iter().flatten());
-    hard.into_iter().any(|(name, _)| Tracked::of(resource).is_limited_by(name))
+    hard.into_iter().any(|(name, _)| TrackedKind::of(resource).is_limited_by(name))
 }
 
 /// An object as quotas see it.
 #[derive(Clone, Debug)]
 #[expect(clippy::large_enum_variant, reason = "there is one at a time")]
-pub enum Subject<'a> {
+pub enum QuotaObject<'a> {
     Pod(Cow<'a, Pod>),
     Service(Cow<'a, Service>),
     Claim(Cow<'a, PersistentVolumeClaim>),
-    /// A ResourceClaim, with its usage [`usage_as_extended_resources`] resources.
+    /// A ResourceClaim, with its usage [`as_extended`] resources.
     DeviceClaim(Cow<'a, ResourceClaim>, Amounts),
     Object(Cow<'a, str>),
 }
 
-impl Subject<'static> {
+impl QuotaObject<'static> {
     /// Decodes an object of the resource with this quota name.
     pub fn read(resource: &str, object: &Value) -> Result<Self, Error> {
         Ok(match resource {
@@ -109,14 +109,14 @@ impl Subject<'static> {
     }
 }
 
-impl Subject<'_> {
+impl QuotaObject<'_> {
     fn is_tracked_by(&self, name: &str) -> bool {
         let own = match self {
-            Self::Pod(_) => Tracked::Pods,
-            Self::Service(_) => Tracked::Services,
-            Self::Claim(_) => Tracked::Claims,
-            Self::DeviceClaim(..) => Tracked::DeviceClaims,
-            Self::Object(resource) => Tracked::Objects(resource),
+            Self::Pod(_) => TrackedKind::Pods,
+            Self::Service(_) => TrackedKind::Services,
+            Self::Claim(_) => TrackedKind::Claims,
+            Self::DeviceClaim(..) => TrackedKind::DeviceClaims,
+            Self::Object(resource) => TrackedKind::Objects(resource),
         };
         own.is_limited_by(name)
     }
@@ -166,7 +166,7 @@ impl Subject<'_> {
 }
 
 /// Returns whether a value matches a scope selector. An absent value is in no list.
-fn selects(scope: &Requirement, value: Option<&str>) -> bool {
+fn scope_matches(scope: &Requirement, value: Option<&str>) -> bool {
     let among = || value.is_some_and(|value| scope.values.iter().flatten().any(|v| v == value));
     match scope.operator.as_str() {
         "In" => among(),
@@ -180,9 +180,9 @@ fn selects(scope: &Requirement, value: Option<&str>) -> bool {
 /// The parts of a write that quota evaluation needs.
 #[derive(Clone, Debug)]
 pub struct Demand {
-    pub new: Subject<'static>,
+    pub new: QuotaObject<'static>,
     /// The object that an update replaces.
-    pub old: Option<Subject<'static>>,
+    pub old: Option<QuotaObject<'static>>,
     /// Whether usage above the limit is counted instead of rejected, because it has already happened.
     pub lenient: bool,
 }
@@ -196,7 +196,7 @@ pub fn charge(quota: &ResourceQuota, demand: &Demand, now: Timestamp) -> Result<
         return Ok(Amounts::default());
     }
     let name = text(&quota.metadata.name);
-    if let Subject::Pod(pod) = &demand.new {
+    if let QuotaObject::Pod(pod) = &demand.new {
         pod::check_specified(pod, &hard).map_err(|why| format!("failed quota: {name}: {why}"))?;
     }
     if hard.names().any(|name| used.get(name).is_none()) {
@@ -222,7 +222,7 @@ pub fn admit(quotas: &[ResourceQuota], demand: &Demand, now: Timestamp) -> Resul
     quotas.iter().map(|quota| charge(quota, demand, now)).collect()
 }
 
-pub fn add(quota: &mut ResourceQuota, added: &Amounts) {
+pub fn add_usage(quota: &mut ResourceQuota, added: &Amounts) {
     let used = &mut quota.status.get_or_insert_default().used;
     let mut sum = Amounts::of(used.as_ref());
     sum.add(added);

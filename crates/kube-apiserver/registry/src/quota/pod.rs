@@ -8,15 +8,15 @@ use k8s_openapi::api::core::v1::{
     Container, Pod, PodAffinityTerm, PodSpec, ScopedResourceSelectorRequirement as Requirement,
 };
 
-use super::selects;
+use super::scope_matches;
 use crate::amounts::Amounts;
-use crate::pod_amounts::{self, Count, PodAmounts};
+use crate::pod_amounts::{self, CountingMode, PodAmounts};
 use crate::validation::resources::{is_extended, is_native, qos_class};
 use crate::validation::text;
 
 const HUGE_PAGES: &str = "hugepages-";
 const REQUESTS: &str = "requests.";
-const MEASURED: [&str; 10] = [
+const QUOTA_RESOURCES: [&str; 10] = [
     "cpu",
     "ephemeral-storage",
     "limits.cpu",
@@ -31,16 +31,19 @@ const MEASURED: [&str; 10] = [
 /// If a quota limits one of these, every container must specify it.
 const MUST_SPECIFY: [&str; 6] = ["cpu", "limits.cpu", "limits.memory", "memory", "requests.cpu", "requests.memory"];
 
-pub(crate) fn is_measured(name: &str) -> bool {
+pub(crate) fn is_quota_resource(name: &str) -> bool {
     let requested = name.strip_prefix(REQUESTS);
-    MEASURED.contains(&name)
+    QUOTA_RESOURCES.contains(&name)
         || name.starts_with(HUGE_PAGES)
         || requested.is_some_and(|r| r.starts_with(HUGE_PAGES) || r.starts_with(IMPLICIT) || !is_native(r))
 }
 
 pub fn usage(pod: &Pod, now: Timestamp) -> Amounts {
-    let mut amounts =
-        if holds_resources(pod, now) { measured(&pod_amounts::of(pod, Count::Held)) } else { Amounts::default() };
+    let mut amounts = if holds_resources(pod, now) {
+        to_quota_usage(&pod_amounts::pod_totals(pod, CountingMode::Held))
+    } else {
+        Amounts::default()
+    };
     amounts.set_count("count/pods", 1);
     amounts
 }
@@ -61,7 +64,7 @@ fn holds_resources(pod: &Pod, now: Timestamp) -> bool {
     }
 }
 
-fn measured(amounts: &PodAmounts) -> Amounts {
+fn to_quota_usage(amounts: &PodAmounts) -> Amounts {
     let mut out = Amounts::default();
     out.set_count("pods", 1);
     for (name, amount) in amounts.requests.iter() {
@@ -90,7 +93,7 @@ pub(crate) fn check_specified(pod: &Pod, limited: &Amounts) -> Result<(), String
     }
     let mut missing: BTreeMap<&str, BTreeSet<&str>> = BTreeMap::new();
     for container in spec.containers.iter().chain(spec.init_containers.iter().flatten()) {
-        for name in unspecified(container, limited) {
+        for name in unspecified_resources(container, limited) {
             missing.entry(name).or_default().insert(&container.name);
         }
     }
@@ -102,8 +105,8 @@ pub(crate) fn check_specified(pod: &Pod, limited: &Amounts) -> Result<(), String
     Err(format!("must specify {}", parts.join("; ")))
 }
 
-fn unspecified(container: &Container, limited: &Amounts) -> impl Iterator<Item = &'static str> {
-    let given = measured(&pod_amounts::of_requirements(container.resources.as_ref()));
+fn unspecified_resources(container: &Container, limited: &Amounts) -> impl Iterator<Item = &'static str> {
+    let given = to_quota_usage(&pod_amounts::of_requirements(container.resources.as_ref()));
     MUST_SPECIFY.into_iter().filter(move |name| limited.get(name).is_some() && given.get(name).is_none())
 }
 
@@ -115,7 +118,7 @@ pub fn is_in_scope(pod: &Pod, scope: &Requirement) -> bool {
         "NotTerminating" => !has_deadline,
         "BestEffort" => qos_class(spec) == "BestEffort",
         "NotBestEffort" => qos_class(spec) != "BestEffort",
-        "PriorityClass" => selects(scope, spec.priority_class_name.as_deref().filter(|name| !name.is_empty())),
+        "PriorityClass" => scope_matches(scope, spec.priority_class_name.as_deref().filter(|name| !name.is_empty())),
         "CrossNamespacePodAffinity" => has_cross_namespace_affinity(spec),
         _ => false,
     }

@@ -8,7 +8,7 @@ use crate::validation::text;
 const NODE_PORTS: &str = "services.nodeports";
 const LOAD_BALANCERS: &str = "services.loadbalancers";
 
-pub(crate) fn is_measured(name: &str) -> bool {
+pub(crate) fn is_quota_resource(name: &str) -> bool {
     matches!(name, "services" | NODE_PORTS | LOAD_BALANCERS)
 }
 

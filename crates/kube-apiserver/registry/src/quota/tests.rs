@@ -4,8 +4,8 @@ use super::*;
 
 const NOW: Timestamp = Timestamp::UNIX_EPOCH;
 
-fn read(resource: &str, object: &Value) -> Subject<'static> {
-    Subject::read(resource, object).expect("the right shape")
+fn read(resource: &str, object: &Value) -> QuotaObject<'static> {
+    QuotaObject::read(resource, object).expect("the right shape")
 }
 
 fn quota(spec: &Value, hard: &Value, used: &Value) -> ResourceQuota {
@@ -15,20 +15,20 @@ fn quota(spec: &Value, hard: &Value, used: &Value) -> ResourceQuota {
 
 #[test]
 fn names_and_whom_they_count() {
-    let check = |name: &str, expected: Option<Tracked<'_>>| assert_eq!(tracked(name), expected, "{name}");
+    let check = |name: &str, expected: Option<TrackedKind<'_>>| assert_eq!(tracked(name), expected, "{name}");
     for name in ["pods", "count/pods", "cpu", "limits.memory", "requests.hugepages-2Mi", "requests.example.com/gpu"] {
-        check(name, Some(Tracked::Pods));
+        check(name, Some(TrackedKind::Pods));
     }
-    check("services.nodeports", Some(Tracked::Services));
+    check("services.nodeports", Some(TrackedKind::Services));
     for name in ["requests.storage", "gold.storageclass.storage.k8s.io/requests.storage", "persistentvolumeclaims"] {
-        check(name, Some(Tracked::Claims));
+        check(name, Some(TrackedKind::Claims));
     }
     for name in ["gpu.deviceclass.resource.k8s.io/devices", "count/resourceclaims.resource.k8s.io"] {
-        check(name, Some(Tracked::DeviceClaims));
+        check(name, Some(TrackedKind::DeviceClaims));
     }
-    check("secrets", Some(Tracked::Objects("secrets")));
-    check("count/secrets", Some(Tracked::Objects("secrets")));
-    check("count/deployments.apps", Some(Tracked::Objects("deployments.apps")));
+    check("secrets", Some(TrackedKind::Objects("secrets")));
+    check("count/secrets", Some(TrackedKind::Objects("secrets")));
+    check("count/deployments.apps", Some(TrackedKind::Objects("deployments.apps")));
     check("example.com/gpu", None);
     check("storage", None);
 }
@@ -166,7 +166,7 @@ fn what_was_charged_is_given_back() {
     let mut quota = quota(&json!({}), &json!({"pods": "3"}), &json!({"pods": "1"}));
     let mut one = Amounts::default();
     one.set_count("pods", 1);
-    add(&mut quota, &one);
+    add_usage(&mut quota, &one);
     assert_eq!(serde_json::to_value(&quota.status).expect("writes")["used"], json!({"pods": "2"}));
     refund(&mut quota, &one);
     assert_eq!(serde_json::to_value(&quota.status).expect("writes")["used"], json!({"pods": "1"}));
@@ -185,7 +185,7 @@ fn a_claim_counts_as_an_extended_resource_unless_its_pod_has() {
         let claim = typed(json!({"metadata": {"name": name}, "spec": {"devices": {"requests": requests}}}));
         let amounts = as_extended(&claim, &[&class], Some(&pod), Timestamp::UNIX_EPOCH);
         assert_eq!(amounts.get("requests.x.io/gpu").map(|amount| amount.to_string()).as_deref(), expected);
-        assert!(amounts.names().all(|name| Tracked::DeviceClaims.is_limited_by(name)), "{amounts}");
+        assert!(amounts.names().all(|name| TrackedKind::DeviceClaims.is_limited_by(name)), "{amounts}");
     };
     let own = api::extended::claim_name("p", "u");
     check(&own, 2, None);

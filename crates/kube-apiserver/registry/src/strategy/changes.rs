@@ -18,7 +18,7 @@ pub enum Changed {
     Anything,
 }
 
-/// The spec's fields in [`ChangedParts::PodAdditions`], besides the `volumeMounts` of [`CONTAINERS`].
+/// The spec's fields in [`Changed::PodAdditions`], besides the `volumeMounts` of [`CONTAINERS`].
 const POD_ADDITIONS: [&str; 8] = [
     "imagePullSecrets",
     "preemptionPolicy",
@@ -40,18 +40,18 @@ impl Snapshot {
     /// Copies everything outside the `declared` parts.
     pub fn of(tree: &Value, declared: Changed) -> Self {
         let parts = [Changed::Anything, Changed::Spec, Changed::PodAdditions, Changed::Metadata].into_iter();
-        Self(parts.filter(|part| *part > declared).map(|part| (part, copy(tree, part))).collect())
+        Self(parts.filter(|part| *part > declared).map(|part| (part, flatten_part(tree, part))).collect())
     }
 
     /// Returns `declared`, widened to include every part that has changed.
-    pub(crate) fn widen(&self, tree: &Value, declared: Changed) -> Changed {
-        let changed = self.0.iter().find(|(part, before)| *part > declared && copy(tree, *part) != *before);
+    pub(crate) fn include_undeclared_changes(&self, tree: &Value, declared: Changed) -> Changed {
+        let changed = self.0.iter().find(|(part, before)| *part > declared && flatten_part(tree, *part) != *before);
         changed.map_or(declared, |(part, _)| *part)
     }
 }
 
 /// Copies the fields that `part` has in addition to the variant before it.
-fn copy(tree: &Value, part: Changed) -> Vec<u8> {
+fn flatten_part(tree: &Value, part: Changed) -> Vec<u8> {
     let (mut out, spec) = (Vec::with_capacity(PART_BYTES), &tree["spec"]);
     match part {
         Changed::Nothing => {}
@@ -75,8 +75,8 @@ fn flatten(value: &Value, skipped: &[&str], out: &mut Vec<u8>) {
     match value {
         Value::Null => out.push(b'n'),
         Value::Bool(value) => out.push(u8::from(*value)),
-        Value::Number(number) => text(b'#', &number.to_string(), out),
-        Value::String(value) => text(b's', value, out),
+        Value::Number(number) => append_tagged_text(b'#', &number.to_string(), out),
+        Value::String(value) => append_tagged_text(b's', value, out),
         Value::Array(items) => {
             out.push(b'[');
             items.iter().for_each(|item| flatten(item, skipped, out));
@@ -85,7 +85,7 @@ fn flatten(value: &Value, skipped: &[&str], out: &mut Vec<u8>) {
         Value::Object(fields) => {
             out.push(b'{');
             for (name, field) in fields.iter().filter(|(name, _)| !skipped.contains(&name.as_str())) {
-                text(b's', name, out);
+                append_tagged_text(b's', name, out);
                 flatten(field, &[], out);
             }
             out.push(b'}');
@@ -93,7 +93,7 @@ fn flatten(value: &Value, skipped: &[&str], out: &mut Vec<u8>) {
     }
 }
 
-fn text(tag: u8, text: &str, out: &mut Vec<u8>) {
+fn append_tagged_text(tag: u8, text: &str, out: &mut Vec<u8>) {
     out.push(tag);
     out.extend_from_slice(text.as_bytes());
     // UTF-8 never contains this byte.

@@ -11,14 +11,14 @@ use super::{Checked, Context, Erased};
 
 /// Counts the conversions between JSON trees and typed objects in one write.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Conversions {
+pub struct ConversionCounts {
     /// Decodings of the new object.
     pub decoded: u32,
     /// Decodings of the stored object.
     pub decoded_old: u32,
     /// Encodings of the new object.
     pub encoded: u32,
-    /// Decodings of only the [`ChangedParts`] fields, and encodings that skip the spec.
+    /// Decodings of only the [`Changed`] fields, and encodings that skip the spec.
     pub partial: u32,
 }
 
@@ -31,7 +31,7 @@ pub struct Decoded {
     pub(super) old: Option<Box<dyn Any + Send + Sync>>,
     /// The metadata of the new and the stored object, once they are validated.
     pub(super) metadata: Option<Box<[Option<ObjectMeta>; 2]>>,
-    pub(super) conversions: Conversions,
+    pub(super) conversions: ConversionCounts,
 }
 
 impl Decoded {
@@ -80,7 +80,7 @@ impl Draft {
 
     fn find_undeclared_edits(&mut self) {
         if let Some(unedited) = self.unedited.take() {
-            self.decoded.changed = unedited.widen(&self.tree, self.decoded.changed);
+            self.decoded.changed = unedited.include_undeclared_changes(&self.tree, self.decoded.changed);
         }
     }
 
@@ -89,25 +89,25 @@ impl Draft {
         self.tree
     }
 
-    /// Applies defaults, like [`ErasedStrategy::fill_defaults`].
+    /// Applies defaults, like [`Erased::fill_defaults`].
     pub fn defaulted(strategy: &dyn Erased, tree: Value) -> Result<Self, Error> {
         let mut draft = Self::from(tree);
         strategy.fill_defaults(&mut draft.tree, &mut draft.decoded).map(|()| draft)
     }
 
-    /// Prepares a new object, like [`ErasedStrategy::prepare_create`].
+    /// Prepares a new object, like [`Erased::prepare_create`].
     pub fn prepare_create(&mut self, strategy: &dyn Erased, ctx: &Context) -> Result<(), Error> {
         self.find_undeclared_edits();
         strategy.prepare_create(&mut self.tree, ctx, &mut self.decoded)
     }
 
-    /// Prepares an update, like [`ErasedStrategy::prepare_update`].
+    /// Prepares an update, like [`Erased::prepare_update`].
     pub fn prepare_update(&mut self, strategy: &dyn Erased, old: &Value, ctx: &Context) -> Result<(), Error> {
         self.find_undeclared_edits();
         strategy.prepare_update(&mut self.tree, old, ctx, &mut self.decoded)
     }
 
-    /// Validates the prepared object, like [`ErasedStrategy::check`], and frees the typed objects.
+    /// Validates the prepared object, like [`Erased::check`], and frees the typed objects.
     pub fn check(&mut self, strategy: &dyn Erased, old: Option<&Value>, ctx: &Context) -> Result<Checked, Error> {
         self.find_undeclared_edits();
         strategy.check(&self.tree, old, ctx, &mut self.decoded)
@@ -119,7 +119,7 @@ impl Draft {
     }
 
     /// Returns the conversions made so far.
-    pub fn conversions(&self) -> Conversions {
+    pub fn conversions(&self) -> ConversionCounts {
         self.decoded.conversions
     }
 }

@@ -1,4 +1,4 @@
-//! Runs the steps of a typed strategy on a JSON tree, reusing what earlier steps have left in [`DecodedObjects`].
+//! Runs the steps of a typed strategy on a JSON tree, reusing what earlier steps have left in [`Decoded`].
 
 use std::collections::BTreeSet;
 
@@ -30,11 +30,11 @@ pub(super) fn prepare_create<S: Strategy>(
     }
     // After larger edits, only encoding brings the spec into canonical form.
     let is_canonical = decoded.changed < Changed::Spec;
-    let mut reused = reuse(rules, tree, true, decoded)?;
+    let mut reused = reuse_decoded_object(rules, tree, true, decoded)?;
     if let Some(object) =
         reused.take_if(|new| decoded.changed <= Changed::Metadata && rules.is_prepared(new, None, ctx))
     {
-        keep::<S>(object, tree, decoded);
+        keep_for_next_step::<S>(object, tree, decoded);
         return Ok(());
     }
     let keeps_spec = is_canonical && reused.as_ref().is_some_and(|object| rules.prepare_create_keeps_spec(object));
@@ -54,8 +54,8 @@ pub(super) fn prepare_update<S: Strategy>(
     if is_prepared::<S>(decoded) {
         return Ok(());
     }
-    let status_only = S::INDEPENDENT_STATUS && ctx.status;
-    let reused = reuse(rules, tree, !status_only, decoded)?;
+    let status_only = S::STATUS_INDEPENDENT_OF_SPEC && ctx.status;
+    let reused = reuse_decoded_object(rules, tree, !status_only, decoded)?;
     let keeps_spec = S::PREPARE_KEEPS_SPEC && reused.is_some() && decoded.changed <= Changed::Metadata;
     let mut spec = None;
     if status_only {
@@ -73,7 +73,7 @@ pub(super) fn prepare_update<S: Strategy>(
         if let Some(spec) = spec {
             tree["spec"] = spec;
         }
-        keep::<S>(object, tree, decoded);
+        keep_for_next_step::<S>(object, tree, decoded);
     } else {
         rules.prepare_update(&mut object, &old, ctx);
         encode::<S>(object, tree, spec, decoded)?;
@@ -92,9 +92,9 @@ pub(super) fn check<S: Strategy>(
     ctx: &Context,
     decoded: &mut Decoded,
 ) -> Result<Checked, Error> {
-    let with_spec = !(S::INDEPENDENT_STATUS && ctx.status);
-    let mut new =
-        reuse(rules, tree, with_spec, decoded)?.map_or_else(|| decode_new::<S>(tree, with_spec, decoded), Ok)?;
+    let with_spec = !(S::STATUS_INDEPENDENT_OF_SPEC && ctx.status);
+    let mut new = reuse_decoded_object(rules, tree, with_spec, decoded)?
+        .map_or_else(|| decode_new::<S>(tree, with_spec, decoded), Ok)?;
     let mut old = old.map(|old| stored(rules, old, with_spec || S::STATUS_NEEDS_SPEC, ctx, decoded)).transpose()?;
     let errors = match &old {
         Some(old) => validate_update_ratcheted(rules, &new, old, ctx),
@@ -127,11 +127,11 @@ fn validate_update_ratcheted<S: Strategy>(rules: &S, new: &S::Object, old: &S::O
 
 /// Returns whether the kind has nothing to prepare, and the tree is still as defaulting wrote it.
 fn is_prepared<S: Strategy>(decoded: &Decoded) -> bool {
-    !S::PREPARES && decoded.new.is_some() && decoded.changed <= Changed::Metadata
+    !S::PREPARE_CHANGES_OBJECT && decoded.new.is_some() && decoded.changed <= Changed::Metadata
 }
 
 fn prepares_with_spec<S: Strategy>(ctx: &Context) -> bool {
-    if ctx.status { !S::INDEPENDENT_STATUS } else { !S::PREPARES_WITHOUT_SPEC }
+    if ctx.status { !S::STATUS_INDEPENDENT_OF_SPEC } else { !S::PREPARE_UPDATE_IGNORES_SPEC }
 }
 
 fn take_spec(tree: &mut Value) -> Option<Value> {
@@ -139,7 +139,7 @@ fn take_spec(tree: &mut Value) -> Option<Value> {
 }
 
 /// Returns the previous step's object with the edits since then, or `None` if the tree has to be decoded again.
-fn reuse<S: Strategy>(
+fn reuse_decoded_object<S: Strategy>(
     rules: &S,
     tree: &Value,
     with_spec: bool,
@@ -179,28 +179,28 @@ fn stored<S: Strategy>(
 /// Decodes a tree that [`encode`] will overwrite. Whole numbers lose their fractions first, so that the object still
 /// equals the tree afterwards.
 fn decode_to_encode<S: Strategy>(tree: &mut Value, decoded: &mut Decoded) -> Result<Box<S::Object>, Error> {
-    if S::FRACTIONS {
-        api::meta::whole_numbers(tree);
+    if S::HAS_FLOAT_FIELDS {
+        api::meta::normalize_whole_floats(tree);
     }
     decode_new::<S>(tree, true, decoded)
 }
 
 fn decode_new<S: Strategy>(tree: &Value, with_spec: bool, decoded: &mut Decoded) -> Result<Box<S::Object>, Error> {
     decoded.conversions.decoded += 1;
-    boxed::<S>(tree, with_spec)
+    decode_boxed::<S>(tree, with_spec)
 }
 
 fn decode_old<S: Strategy>(tree: &Value, with_spec: bool, decoded: &mut Decoded) -> Result<Box<S::Object>, Error> {
     decoded.conversions.decoded_old += 1;
-    boxed::<S>(tree, with_spec)
+    decode_boxed::<S>(tree, with_spec)
 }
 
-fn boxed<S: Strategy>(tree: &Value, with_spec: bool) -> Result<Box<S::Object>, Error> {
+fn decode_boxed<S: Strategy>(tree: &Value, with_spec: bool) -> Result<Box<S::Object>, Error> {
     Ok(Box::new(if with_spec { decode::without_managed_fields(tree)? } else { decode::without_spec(tree)? }))
 }
 
 /// Keeps an object that already matches its tree for the next step.
-fn keep<S: Strategy>(object: Box<S::Object>, tree: &mut Value, decoded: &mut Decoded) {
+fn keep_for_next_step<S: Strategy>(object: Box<S::Object>, tree: &mut Value, decoded: &mut Decoded) {
     decoded.changed = if omit_empty_metadata(tree) { Changed::Metadata } else { Changed::Nothing };
     decoded.new = Some(object);
 }
@@ -221,18 +221,18 @@ fn encode<S: Strategy>(
     }
     decoded.changed = write_back(tree, spec, &|tree| overwrite(tree, &*object, skipped))?;
     decoded.new = Some(object);
-    if S::FRACTIONS {
-        api::meta::whole_numbers(tree);
+    if S::HAS_FLOAT_FIELDS {
+        api::meta::normalize_whole_floats(tree);
     }
     Ok(())
 }
 
-type Write<'a> = &'a dyn Fn(&mut Value) -> Result<(), Error>;
+type WriteTreeFn<'a> = &'a dyn Fn(&mut Value) -> Result<(), Error>;
 
 /// Writes a typed object in the form that Go gives it, keeping the tree's `managedFields`.
 ///
 /// Returns the parts of that form that may decode to something other than the object.
-fn write_back(tree: &mut Value, spec: Option<Value>, write: Write<'_>) -> Result<Changed, Error> {
+fn write_back(tree: &mut Value, spec: Option<Value>, write: WriteTreeFn<'_>) -> Result<Changed, Error> {
     let had_selector = tree["spec"]["selector"].is_object();
     let metadata = tree.get_mut("metadata").and_then(Value::as_object_mut);
     let owners = metadata.and_then(|metadata| metadata.remove_entry("managedFields"));

@@ -12,12 +12,12 @@ use serde_json::{Map, Value, json};
 use super::changes::Changed;
 
 /// Says which zero value to fill in for one field of an object, and for the fields below it.
-struct Step {
+struct FieldFill {
     name: &'static str,
     /// The value to write if the field is absent or an empty list.
     zero: Option<Value>,
     /// The steps for the field's value, or for each of its items.
-    inside: Vec<Step>,
+    inside: Vec<FieldFill>,
 }
 
 const fn gvk<T: k8s_openapi::Resource>() -> [&'static str; 3] {
@@ -31,8 +31,9 @@ macro_rules! stored_gvks {
 /// The group, version and kind of each row in `kinds`, where a test compares the two.
 pub(crate) const KINDS: &[[&str; 3]] = schema::stored_kinds!(stored_gvks);
 
-static PLANS: LazyLock<HashMap<[&str; 3], Vec<Step>>> = LazyLock::new(|| {
-    let with_plan = |&gvk: &[&'static str; 3]| Some((gvk, plan(Schemas::builtin().kind(gvk[0], gvk[1], gvk[2])?)));
+static FILLS_BY_KIND: LazyLock<HashMap<[&str; 3], Vec<FieldFill>>> = LazyLock::new(|| {
+    let with_plan =
+        |&gvk: &[&'static str; 3]| Some((gvk, fills_for_schema(Schemas::builtin().kind(gvk[0], gvk[1], gvk[2])?)));
     KINDS.iter().filter_map(with_plan).collect()
 });
 
@@ -45,9 +46,9 @@ pub(crate) fn fill(written: &mut Value, had_selector: bool) -> Changed {
     let [api_version, kind] =
         ["apiVersion", "kind"].map(|field| written[field].as_str().unwrap_or_default().to_owned());
     let (group, version) = api_version.split_once('/').unwrap_or(("", &api_version));
-    for step in PLANS.get(&[group, version, &kind]).into_iter().flatten() {
+    for step in FILLS_BY_KIND.get(&[group, version, &kind]).into_iter().flatten() {
         let mut is_exact = true;
-        follow(std::slice::from_ref(step), written, &mut is_exact);
+        apply_fills(std::slice::from_ref(step), written, &mut is_exact);
         if !is_exact {
             changed = changed.max(if step.name == "spec" { Changed::Spec } else { Changed::Anything });
         }
@@ -61,10 +62,10 @@ pub(crate) fn fill(written: &mut Value, had_selector: bool) -> Changed {
     changed
 }
 
-fn follow(steps: &[Step], value: &mut Value, is_exact: &mut bool) {
+fn apply_fills(steps: &[FieldFill], value: &mut Value, is_exact: &mut bool) {
     let members = match value {
         Value::Array(items) if !steps.is_empty() => {
-            return items.iter_mut().for_each(|item| follow(steps, item, is_exact));
+            return items.iter_mut().for_each(|item| apply_fills(steps, item, is_exact));
         }
         Value::Object(members) => members,
         _ => return,
@@ -75,7 +76,7 @@ fn follow(steps: &[Step], value: &mut Value, is_exact: &mut bool) {
                 member.clone_from(zero);
                 *is_exact = false;
             }
-            (Some(member), _) => follow(&step.inside, member, is_exact),
+            (Some(member), _) => apply_fills(&step.inside, member, is_exact),
             (None, Some(zero)) => {
                 members.insert(step.name.to_owned(), zero.clone());
                 *is_exact &= zero.is_null();
@@ -85,18 +86,18 @@ fn follow(steps: &[Step], value: &mut Value, is_exact: &mut bool) {
     }
 }
 
-fn plan(node: &'static Node) -> Vec<Step> {
+fn fills_for_schema(node: &'static Node) -> Vec<FieldFill> {
     let step = |field: &'static Field| {
         // The generated types write required fields themselves, but an empty list as `[]` instead of null.
         let is_list = matches!(field.node.resolve().shape, Shape::List(_));
         let zero = (field.always && (is_list || !field.required)).then(|| zero(field));
-        let inside = plan(&field.node);
-        (zero.is_some() || !inside.is_empty()).then_some(Step { name: &field.name, zero, inside })
+        let inside = fills_for_schema(&field.node);
+        (zero.is_some() || !inside.is_empty()).then_some(FieldFill { name: &field.name, zero, inside })
     };
     match &node.resolve().shape {
         // This is the only recursive type, and it has no such field.
         _ if node.definition().is_some_and(|of| of.short_name() == "JSONSchemaProps") => Vec::new(),
-        Shape::List(item) => plan(item),
+        Shape::List(item) => fills_for_schema(item),
         Shape::Object(object) => object.fields.iter().filter_map(step).collect(),
         _ => Vec::new(),
     }

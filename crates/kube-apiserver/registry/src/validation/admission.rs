@@ -9,7 +9,7 @@ use std::collections::BTreeSet;
 
 use api::names;
 use k8s_openapi::api::admissionregistration::v1::MatchCondition;
-use schema::cel::{Models, ResultType, Scope};
+use schema::cel::{ResultType, Scope, TypeEnvironment};
 
 use super::{Error, ErrorList, Path, check_name, items, max_items};
 
@@ -21,12 +21,12 @@ const MAX_CONDITIONS: usize = 64;
 /// The names that an expression may use, and the types of the variables defined so far.
 pub struct Environment {
     pub scope: Scope,
-    models: Models<'static>,
+    models: TypeEnvironment<'static>,
 }
 
 impl From<Scope> for Environment {
     fn from(scope: Scope) -> Self {
-        Self { scope, models: Models::of_admission() }
+        Self { scope, models: TypeEnvironment::of_admission() }
     }
 }
 
@@ -41,18 +41,18 @@ pub(crate) fn expression(
 ) {
     if text.trim().is_empty() {
         errs.push(Error::required(path, missing));
-    } else if let Err(error) = env.models.admit(text, env.scope, wanted) {
+    } else if let Err(error) = env.models.validate_expression(text, env.scope, wanted) {
         errs.push(Error::invalid(path, text, &error.to_string()));
     }
 }
 
-pub(crate) fn message_expression(text: &str, env: &Environment, path: &Path, errs: &mut ErrorList) {
-    if let Err(error) = env.models.admit(text, Scope { message: true, ..env.scope }, ResultType::String) {
+pub(crate) fn validate_message_expression(text: &str, env: &Environment, path: &Path, errs: &mut ErrorList) {
+    if let Err(error) = env.models.validate_expression(text, Scope { message: true, ..env.scope }, ResultType::String) {
         errs.push(Error::invalid(path, text, &error.to_string()));
     }
 }
 
-pub(crate) fn conditions(list: &Option<Vec<MatchCondition>>, scope: Scope, path: &Path, errs: &mut ErrorList) {
+pub(crate) fn validate_conditions(list: &Option<Vec<MatchCondition>>, scope: Scope, path: &Path, errs: &mut ErrorList) {
     let given = list.as_deref().unwrap_or_default();
     max_items(given.len(), MAX_CONDITIONS, path, errs);
     let mut seen = BTreeSet::new();

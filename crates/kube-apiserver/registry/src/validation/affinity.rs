@@ -13,53 +13,53 @@ const REQUIRED: &str = "requiredDuringSchedulingIgnoredDuringExecution";
 const PREFERRED: &str = "preferredDuringSchedulingIgnoredDuringExecution";
 const WEIGHT_RANGE: &str = "must be in the range 1-100";
 
-pub fn affinity(a: &Affinity, path: &Path, errs: &mut ErrorList) {
+pub fn validate_affinity(a: &Affinity, path: &Path, errs: &mut ErrorList) {
     if let Some(node) = &a.node_affinity {
-        node_affinity(node, &path.child("nodeAffinity"), errs);
+        validate_node_affinity(node, &path.child("nodeAffinity"), errs);
     }
     if let Some(pod) = &a.pod_affinity {
         let path = path.child("podAffinity");
-        required(&pod.required_during_scheduling_ignored_during_execution, &path, errs);
-        preferred(&pod.preferred_during_scheduling_ignored_during_execution, &path, errs);
+        validate_required_terms(&pod.required_during_scheduling_ignored_during_execution, &path, errs);
+        validate_preferred_terms(&pod.preferred_during_scheduling_ignored_during_execution, &path, errs);
     }
     if let Some(pod) = &a.pod_anti_affinity {
         let path = path.child("podAntiAffinity");
-        required(&pod.required_during_scheduling_ignored_during_execution, &path, errs);
-        preferred(&pod.preferred_during_scheduling_ignored_during_execution, &path, errs);
+        validate_required_terms(&pod.required_during_scheduling_ignored_during_execution, &path, errs);
+        validate_preferred_terms(&pod.preferred_during_scheduling_ignored_during_execution, &path, errs);
     }
 }
 
-fn node_affinity(a: &NodeAffinity, path: &Path, errs: &mut ErrorList) {
+fn validate_node_affinity(a: &NodeAffinity, path: &Path, errs: &mut ErrorList) {
     if let Some(selector) = &a.required_during_scheduling_ignored_during_execution {
         selector::node_selector(selector, &path.child(REQUIRED), errs);
     }
     let terms: &Option<Vec<PreferredSchedulingTerm>> = &a.preferred_during_scheduling_ignored_during_execution;
     for (path, term) in items(terms, &path.child(PREFERRED)) {
-        weight(term.weight, &path.child("weight"), errs);
+        validate_weight(term.weight, &path.child("weight"), errs);
         selector::node_selector_term(&term.preference, &path.child("preference"), errs);
     }
 }
 
-fn weight(weight: i32, path: &Path, errs: &mut ErrorList) {
+fn validate_weight(weight: i32, path: &Path, errs: &mut ErrorList) {
     if !(1..=100).contains(&weight) {
         errs.push(Error::invalid(path, weight, WEIGHT_RANGE));
     }
 }
 
-fn required(terms: &Option<Vec<PodAffinityTerm>>, path: &Path, errs: &mut ErrorList) {
+fn validate_required_terms(terms: &Option<Vec<PodAffinityTerm>>, path: &Path, errs: &mut ErrorList) {
     for (path, t) in items(terms, &path.child(REQUIRED)) {
-        term(t, &path, errs);
+        validate_term(t, &path, errs);
     }
 }
 
-fn preferred(terms: &Option<Vec<WeightedPodAffinityTerm>>, path: &Path, errs: &mut ErrorList) {
+fn validate_preferred_terms(terms: &Option<Vec<WeightedPodAffinityTerm>>, path: &Path, errs: &mut ErrorList) {
     for (path, t) in items(terms, &path.child(PREFERRED)) {
-        weight(t.weight, &path.child("weight"), errs);
-        term(&t.pod_affinity_term, &path.child("podAffinityTerm"), errs);
+        validate_weight(t.weight, &path.child("weight"), errs);
+        validate_term(&t.pod_affinity_term, &path.child("podAffinityTerm"), errs);
     }
 }
 
-fn term(t: &PodAffinityTerm, path: &Path, errs: &mut ErrorList) {
+fn validate_term(t: &PodAffinityTerm, path: &Path, errs: &mut ErrorList) {
     if let Some(selector) = &t.label_selector {
         selector::label_selector(selector, &path.child("labelSelector"), errs);
     }
@@ -71,7 +71,7 @@ fn term(t: &PodAffinityTerm, path: &Path, errs: &mut ErrorList) {
     }
     label_keys(&t.match_label_keys, t.label_selector.is_some(), &path.child("matchLabelKeys"), errs);
     label_keys(&t.mismatch_label_keys, t.label_selector.is_some(), &path.child("mismatchLabelKeys"), errs);
-    keys_not_in_selector(&t.match_label_keys, &t.label_selector, path, errs);
+    forbid_keys_in_selector(&t.match_label_keys, &t.label_selector, path, errs);
     let mismatch_keys: BTreeSet<_> = t.mismatch_label_keys.iter().flatten().collect();
     for (at, key) in
         items(&t.match_label_keys, &path.child("matchLabelKeys")).filter(|(_, key)| mismatch_keys.contains(key))
@@ -96,7 +96,7 @@ pub(super) fn label_keys(keys: &Option<Vec<String>>, has_selector: bool, path: &
 
 /// Rejects a key of `matchLabelKeys` that the selector also has. Creating a pod adds it once, so a second occurrence is
 /// the user's.
-pub(super) fn keys_not_in_selector(
+pub(super) fn forbid_keys_in_selector(
     keys: &Option<Vec<String>>,
     selector: &Option<LabelSelector>,
     path: &Path,

@@ -40,7 +40,7 @@ pub(crate) fn bundle_name(signer_name: &str, name: &str, is_prefix: bool) -> Vec
 }
 
 /// Checks the annotations that a pod passes to a signer.
-pub(crate) fn user_annotations(annotations: Option<&Labels>, path: &Path, errs: &mut ErrorList) {
+pub(crate) fn validate_user_annotations(annotations: Option<&Labels>, path: &Path, errs: &mut ErrorList) {
     let entries = || annotations.into_iter().flatten();
     for key in entries().map(|(key, _)| key.to_lowercase()) {
         let problems = names::qualified_name(&key);
@@ -58,7 +58,7 @@ pub(crate) fn user_annotations(annotations: Option<&Labels>, path: &Path, errs: 
 }
 
 /// Checks a `clusterTrustBundle` volume source, apart from its path.
-pub(super) fn bundle_source(source: &ClusterTrustBundleProjection, path: &Path, errs: &mut ErrorList) {
+pub(super) fn validate_bundle_source(source: &ClusterTrustBundleProjection, path: &Path, errs: &mut ErrorList) {
     match (&source.name, &source.signer_name) {
         (Some(_), Some(_)) => errs.push(shown::invalid(path, source, "only one of name and signerName may be used")),
         (Some(name), None) => {
@@ -99,9 +99,9 @@ pub(crate) fn source_paths(source: &PodCertificateProjection) -> impl Iterator<I
 }
 
 /// Checks a `podCertificate` volume source, apart from the form of its paths.
-pub(super) fn certificate_source(source: &PodCertificateProjection, path: &Path, errs: &mut ErrorList) {
+pub(super) fn validate_certificate_source(source: &PodCertificateProjection, path: &Path, errs: &mut ErrorList) {
     signer::name(&source.signer_name, &path.child("signerName"), errs);
-    user_annotations(source.user_annotations.as_ref(), &path.child("userAnnotations"), errs);
+    validate_user_annotations(source.user_annotations.as_ref(), &path.child("userAnnotations"), errs);
     supported(&source.key_type, KeyType::NAMES, &path.child("keyType"), errs);
     let (min, max) = (MIN_LIFETIME_SECONDS, max_lifetime_seconds(&source.signer_name));
     if let Some(seconds) = source.max_expiration_seconds.filter(|seconds| !(min..=max).contains(seconds)) {

@@ -11,23 +11,23 @@ const GO_ZERO_TIME: i64 = -62_135_596_800;
 const MAX_REASON: usize = 1 << 10;
 const MAX_MESSAGE: usize = 32 << 10;
 
-pub fn conditions(list: &Option<Vec<Condition>>, path: &Path, errs: &mut ErrorList) {
+pub fn validate_conditions(list: &Option<Vec<Condition>>, path: &Path, errs: &mut ErrorList) {
     let mut seen = BTreeSet::new();
     for (path, of) in items(list, path) {
         if !seen.insert(of.type_.as_str()) {
             errs.push(Error::duplicate(&path.child("type"), of.type_.as_str()));
         }
-        condition(of, &path, errs);
+        validate_condition(of, &path, errs);
     }
 }
 
 /// Checks only that the types are set and unique, which is all that flow control requires of its conditions.
-pub fn types(list: &[&str], path: &Path, errs: &mut ErrorList) {
+pub fn validate_condition_types(list: &[&str], path: &Path, errs: &mut ErrorList) {
     repeated(list).for_each(|(i, kind)| errs.push(Error::duplicate(&path.index(i).child("type"), *kind)));
     list.iter().enumerate().for_each(|(i, kind)| required(kind, &path.index(i).child("type"), errs));
 }
 
-fn condition(of: &Condition, path: &Path, errs: &mut ErrorList) {
+fn validate_condition(of: &Condition, path: &Path, errs: &mut ErrorList) {
     check_name(&of.type_, names::qualified_name, &path.child("type"), errs);
     let known = ["False", "True", "Unknown"];
     supported(&of.status, &known, &path.child("status"), errs);
@@ -38,11 +38,11 @@ fn condition(of: &Condition, path: &Path, errs: &mut ErrorList) {
     if of.last_transition_time.0.as_second() == GO_ZERO_TIME {
         errs.push(Error::required(&path.child("lastTransitionTime"), ""));
     }
-    reason(&of.reason, &path.child("reason"), errs);
+    validate_reason(&of.reason, &path.child("reason"), errs);
     max_bytes(of.message.len(), MAX_MESSAGE, &path.child("message"), errs);
 }
 
-fn reason(reason: &str, path: &Path, errs: &mut ErrorList) {
+fn validate_reason(reason: &str, path: &Path, errs: &mut ErrorList) {
     const MESSAGE: &str = "a condition reason must start with alphabetic character, optionally followed by a string of \
                          alphanumeric characters or '_,:', and must end with an alphanumeric character or '_'";
     const PATTERN: &str = "[A-Za-z]([A-Za-z0-9_,:]*[A-Za-z0-9_])?";

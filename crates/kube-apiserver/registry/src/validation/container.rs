@@ -16,7 +16,7 @@ const RESTART_POLICIES: [&str; 3] = ["Always", "Never", "OnFailure"];
 const MAX_RESTART_RULES: usize = 20;
 const MAX_EXIT_CODES: usize = 255;
 
-pub fn containers(list: &[Container], pod: &Pod<'_>, path: &Path, errs: &mut ErrorList) {
+pub fn validate_containers(list: &[Container], pod: &Pod<'_>, path: &Path, errs: &mut ErrorList) {
     if list.is_empty() {
         errs.push(Error::required(path, ""));
         return;
@@ -24,16 +24,16 @@ pub fn containers(list: &[Container], pod: &Pod<'_>, path: &Path, errs: &mut Err
     let mut seen = BTreeSet::new();
     for (i, c) in list.iter().enumerate() {
         let path = path.index(i);
-        common(c, pod, &path, errs);
-        unique_name(&c.name, &mut seen, &path, errs);
-        lifecycle(&c.lifecycle, pod, &path.child("lifecycle"), errs);
-        probes(c, pod, &path, errs);
-        restart_policy(c, &path, errs);
+        validate_common_fields(c, pod, &path, errs);
+        validate_unique_name(&c.name, &mut seen, &path, errs);
+        validate_lifecycle(&c.lifecycle, pod, &path.child("lifecycle"), errs);
+        validate_probes(c, pod, &path, errs);
+        validate_restart_policy(c, &path, errs);
         if pod.host_network {
-            host_network_ports(c, pod.is_pod, &path, errs);
+            validate_host_network_ports(c, pod.is_pod, &path, errs);
         }
     }
-    host_port_conflicts(list, path, errs);
+    validate_host_port_conflicts(list, path, errs);
 }
 
 /// Only sidecars, the init containers with `restartPolicy: Always`, may have probes and lifecycle hooks.
@@ -41,19 +41,19 @@ pub fn init_containers(list: &[Container], main: &[Container], pod: &Pod<'_>, pa
     let mut seen: BTreeSet<String> = main.iter().map(|c| c.name.clone()).collect();
     for (i, c) in list.iter().enumerate() {
         let path = path.index(i);
-        common(c, pod, &path, errs);
-        unique_name(&c.name, &mut seen, &path, errs);
-        restart_policy(c, &path, errs);
+        validate_common_fields(c, pod, &path, errs);
+        validate_unique_name(&c.name, &mut seen, &path, errs);
+        validate_restart_policy(c, &path, errs);
         if text(&c.restart_policy) == "Always" {
-            lifecycle(&c.lifecycle, pod, &path.child("lifecycle"), errs);
-            probes(c, pod, &path, errs);
+            validate_lifecycle(&c.lifecycle, pod, &path.child("lifecycle"), errs);
+            validate_probes(c, pod, &path, errs);
         } else {
             forbid_sidecar_fields(c, &path, errs);
         }
     }
     // Init containers run one at a time, so each is checked on its own. As in upstream, the error therefore always has
     // index 0.
-    list.chunks(1).for_each(|one| host_port_conflicts(one, path, errs));
+    list.chunks(1).for_each(|one| validate_host_port_conflicts(one, path, errs));
 }
 
 fn forbid_sidecar_fields(c: &Container, path: &Path, errs: &mut ErrorList) {
@@ -73,7 +73,7 @@ fn forbid_sidecar_fields(c: &Container, path: &Path, errs: &mut ErrorList) {
 
 /// Ephemeral containers need names distinct from all other containers, and may have no ports, probes, hooks or
 /// resources.
-pub fn ephemeral_containers(
+pub fn validate_ephemeral_containers(
     list: &[EphemeralContainer],
     others: &[&Container],
     pod: &Pod<'_>,
@@ -84,8 +84,8 @@ pub fn ephemeral_containers(
     let mut seen: BTreeSet<String> = others.iter().map(|c| c.name.clone()).collect();
     for (i, e) in list.iter().enumerate() {
         let path = path.index(i);
-        common(&as_container(e), pod, &path, errs);
-        unique_name(&e.name, &mut seen, &path, errs);
+        validate_common_fields(&as_container(e), pod, &path, errs);
+        validate_unique_name(&e.name, &mut seen, &path, errs);
         let target = text(&e.target_container_name);
         if !target.is_empty() && !targets.contains(target) {
             errs.push(Error::not_found(&path.child("targetContainerName"), target));
@@ -131,13 +131,13 @@ fn as_container(e: &EphemeralContainer) -> Container {
     }
 }
 
-fn common(c: &Container, pod: &Pod<'_>, path: &Path, errs: &mut ErrorList) {
+fn validate_common_fields(c: &Container, pod: &Pod<'_>, path: &Path, errs: &mut ErrorList) {
     required_name(&c.name, names::dns_label, &path.child("name"), errs);
-    image(text(&c.image), pod.is_pod, &path.child("image"), errs);
+    validate_image(text(&c.image), pod.is_pod, &path.child("image"), errs);
     required(text(&c.termination_message_path), &path.child("terminationMessagePath"), errs);
     let policy = path.child("terminationMessagePolicy");
     one_of(text(&c.termination_message_policy), &["File", "FallbackToLogsOnError"], &policy, errs);
-    ports(&c.ports, &path.child("ports"), errs);
+    validate_ports(&c.ports, &path.child("ports"), errs);
     env::env(&c.env, pod, &path.child("env"), errs);
     env::env_from(&c.env_from, &path.child("envFrom"), errs);
     volume_mount::mounts(c, pod, path, errs);
@@ -145,16 +145,16 @@ fn common(c: &Container, pod: &Pod<'_>, path: &Path, errs: &mut ErrorList) {
     if let Some(r) = &c.resources {
         let path = path.child("resources");
         resources::requirements(r, &path, errs);
-        pod_claims::used(&r.claims, &pod.device_claims, &path.child("claims"), errs);
+        pod_claims::container_claims(&r.claims, &pod.device_claims, &path.child("claims"), errs);
     }
-    resize_policy(c, pod.restart_policy, &path.child("resizePolicy"), errs);
+    validate_resize_policy(c, pod.restart_policy, &path.child("resizePolicy"), errs);
     if let Some(context) = &c.security_context {
         security::container(context, pod.host_users, &path.child("securityContext"), errs);
     }
 }
 
 /// Validates an image. A template may have a placeholder, which something else fills in.
-fn image(image: &str, is_pod: bool, path: &Path, errs: &mut ErrorList) {
+fn validate_image(image: &str, is_pod: bool, path: &Path, errs: &mut ErrorList) {
     if image.is_empty() {
         errs.push(Error::required(path, ""));
     } else if is_pod && image.trim() != image {
@@ -162,13 +162,13 @@ fn image(image: &str, is_pod: bool, path: &Path, errs: &mut ErrorList) {
     }
 }
 
-fn unique_name(name: &str, seen: &mut BTreeSet<String>, path: &Path, errs: &mut ErrorList) {
+fn validate_unique_name(name: &str, seen: &mut BTreeSet<String>, path: &Path, errs: &mut ErrorList) {
     if !name.is_empty() && !seen.insert(name.to_owned()) {
         errs.push(Error::duplicate(&path.child("name"), name));
     }
 }
 
-fn restart_policy(c: &Container, path: &Path, errs: &mut ErrorList) {
+fn validate_restart_policy(c: &Container, path: &Path, errs: &mut ErrorList) {
     absent_or_one_of(&c.restart_policy, &RESTART_POLICIES, &path.child("restartPolicy"), errs);
     if c.restart_policy.is_none() && c.restart_policy_rules.as_ref().is_some_and(|r| !r.is_empty()) {
         let detail = "must specify restartPolicy when restart rules are used";
@@ -189,7 +189,7 @@ fn restart_policy(c: &Container, path: &Path, errs: &mut ErrorList) {
     }
 }
 
-pub(super) fn resize_policy(c: &Container, restart_policy: &str, path: &Path, errs: &mut ErrorList) {
+pub(super) fn validate_resize_policy(c: &Container, restart_policy: &str, path: &Path, errs: &mut ErrorList) {
     let mut seen = BTreeSet::new();
     for (at, policy) in items(&c.resize_policy, path) {
         if !seen.insert(&policy.resource_name) {
@@ -204,7 +204,7 @@ pub(super) fn resize_policy(c: &Container, restart_policy: &str, path: &Path, er
     }
 }
 
-fn lifecycle(hooks: &Option<Lifecycle>, pod: &Pod<'_>, path: &Path, errs: &mut ErrorList) {
+fn validate_lifecycle(hooks: &Option<Lifecycle>, pod: &Pod<'_>, path: &Path, errs: &mut ErrorList) {
     let Some(hooks) = hooks else { return };
     if let Some(hook) = &hooks.post_start {
         probe::hook(hook, pod.grace_seconds, &path.child("postStart"), errs);
@@ -214,11 +214,11 @@ fn lifecycle(hooks: &Option<Lifecycle>, pod: &Pod<'_>, path: &Path, errs: &mut E
     }
 }
 
-fn probes(c: &Container, pod: &Pod<'_>, path: &Path, errs: &mut ErrorList) {
+fn validate_probes(c: &Container, pod: &Pod<'_>, path: &Path, errs: &mut ErrorList) {
     let all = [
-        (&c.liveness_probe, probe::Role::Liveness, "livenessProbe"),
-        (&c.readiness_probe, probe::Role::Readiness, "readinessProbe"),
-        (&c.startup_probe, probe::Role::Startup, "startupProbe"),
+        (&c.liveness_probe, probe::ProbeKind::Liveness, "livenessProbe"),
+        (&c.readiness_probe, probe::ProbeKind::Readiness, "readinessProbe"),
+        (&c.startup_probe, probe::ProbeKind::Startup, "startupProbe"),
     ];
     for (p, role, name) in all {
         if let Some(p) = p {
@@ -227,7 +227,7 @@ fn probes(c: &Container, pod: &Pod<'_>, path: &Path, errs: &mut ErrorList) {
     }
 }
 
-fn ports(list: &Option<Vec<ContainerPort>>, path: &Path, errs: &mut ErrorList) {
+fn validate_ports(list: &Option<Vec<ContainerPort>>, path: &Path, errs: &mut ErrorList) {
     let mut seen = BTreeSet::new();
     for (path, p) in items(list, path) {
         let name = text(&p.name);
@@ -251,7 +251,7 @@ fn ports(list: &Option<Vec<ContainerPort>>, path: &Path, errs: &mut ErrorList) {
 }
 
 /// With `hostNetwork`, each `hostPort` must equal its `containerPort`. A template may omit it.
-fn host_network_ports(c: &Container, is_pod: bool, path: &Path, errs: &mut ErrorList) {
+fn validate_host_network_ports(c: &Container, is_pod: bool, path: &Path, errs: &mut ErrorList) {
     for (path, p) in items(&c.ports, &path.child("ports")) {
         let host_port = p.host_port.unwrap_or(0);
         if host_port != p.container_port && (is_pod || host_port != 0) {
@@ -262,7 +262,7 @@ fn host_network_ports(c: &Container, is_pod: bool, path: &Path, errs: &mut Error
 }
 
 /// Two ports of one pod cannot take the same port of the host.
-fn host_port_conflicts(list: &[Container], path: &Path, errs: &mut ErrorList) {
+fn validate_host_port_conflicts(list: &[Container], path: &Path, errs: &mut ErrorList) {
     let mut taken = BTreeSet::new();
     for (i, c) in list.iter().enumerate() {
         for (path, p) in items(&c.ports, &path.index(i).child("ports")) {

@@ -21,17 +21,17 @@ const APPROVED: &str = "api-approved.kubernetes.io";
 /// The cost of serving a CRD grows with the square of its version count.
 const MAX_VERSIONS: usize = 256;
 
-pub fn spec(spec: &CustomResourceDefinitionSpec, errs: &mut ErrorList) {
+pub fn validate_spec(spec: &CustomResourceDefinitionSpec, errs: &mut ErrorList) {
     let path = Path::new("spec");
-    group(&spec.group, &path.child("group"), errs);
+    validate_group(&spec.group, &path.child("group"), errs);
     one_of(&spec.scope, SCOPES, &path.child("scope"), errs);
     if spec.preserve_unknown_fields == Some(true) {
         let why =
             "cannot set to true, set x-kubernetes-preserve-unknown-fields to true in spec.versions[*].schema instead";
         errs.push(Error::invalid(&path.child("preserveUnknownFields"), true, why));
     }
-    versions(&spec.versions, &path, errs);
-    names::required_names(&spec.names, &path.child("names"), errs);
+    validate_versions(&spec.versions, &path, errs);
+    names::validate_required_names(&spec.names, &path.child("names"), errs);
     if let Some(conversion) = &spec.conversion {
         conversion::check(conversion, &path.child("conversion"), errs);
     }
@@ -41,11 +41,11 @@ pub fn spec(spec: &CustomResourceDefinitionSpec, errs: &mut ErrorList) {
 /// `caBundle`.
 pub(crate) fn changed_spec(new: &CustomResourceDefinitionSpec, old: &CustomResourceDefinitionSpec) -> ErrorList {
     let (mut found, mut known) = (ErrorList::new(), ErrorList::new());
-    spec(new, &mut found);
+    validate_spec(new, &mut found);
     // Pruning may be turned on only if the schema is fully valid.
     let begins_to_prune = old.preserve_unknown_fields == Some(true) && new.preserve_unknown_fields != Some(true);
     if !found.is_empty() && !begins_to_prune {
-        spec(old, &mut known);
+        validate_spec(old, &mut known);
     }
     // A schema from v1beta1 must be structural before it can get defaults or extensions.
     let must_be_structural = old.preserve_unknown_fields == Some(true) && needs_structure(new) && !needs_structure(old);
@@ -56,10 +56,10 @@ pub(crate) fn changed_spec(new: &CustomResourceDefinitionSpec, old: &CustomResou
 
 fn needs_structure(spec: &CustomResourceDefinitionSpec) -> bool {
     let mut schemas = spec.versions.iter().filter_map(|version| version.schema.as_ref()?.open_api_v3_schema.as_ref());
-    schemas.any(schema::custom::structural::needs_structure)
+    schemas.any(schema::custom::structural::requires_structural_schema)
 }
 
-fn group(group: &str, path: &Path, errs: &mut ErrorList) {
+fn validate_group(group: &str, path: &Path, errs: &mut ErrorList) {
     let messages = rules::dns_1123_subdomain(group);
     if group.is_empty() {
         errs.push(Error::required(path, ""));
@@ -70,21 +70,21 @@ fn group(group: &str, path: &Path, errs: &mut ErrorList) {
     }
 }
 
-fn versions(versions: &[CustomResourceDefinitionVersion], spec: &Path, errs: &mut ErrorList) {
+fn validate_versions(versions: &[CustomResourceDefinitionVersion], spec: &Path, errs: &mut ErrorList) {
     let path = spec.child("versions");
     max_items(versions.len(), MAX_VERSIONS, &path, errs);
     for (at, version) in versions.iter().enumerate() {
         let path = path.index(at);
-        names::label(&version.name, path.child("name"), errs);
+        names::validate_label(&version.name, path.child("name"), errs);
         if at == 0 && !version.name.is_empty() {
-            names::label(&version.name, spec.child("version"), errs);
+            names::validate_label(&version.name, spec.child("version"), errs);
         }
-        version::deprecation(version, &path, errs);
+        version::validate_deprecation(version, &path, errs);
         if version.schema.as_ref().is_none_or(|schema| schema.open_api_v3_schema.is_none()) {
             errs.push(Error::required(&path.child("schema").child("openAPIV3Schema"), ""));
         }
     }
-    per_version_fields(versions, spec, errs);
+    validate_per_version_fields(versions, spec, errs);
     let bare: Vec<_> = versions.iter().map(without_per_version_fields).collect();
     if repeated(versions.iter().map(|version| &version.name)).next().is_some() {
         errs.push(shown::invalid(&path, &bare, "must contain unique version names"));
@@ -106,15 +106,15 @@ fn without_per_version_fields(of: &CustomResourceDefinitionVersion) -> CustomRes
 }
 
 /// Validates each per-version field, once if all versions share it and otherwise for each version.
-fn per_version_fields(versions: &[CustomResourceDefinitionVersion], spec: &Path, errs: &mut ErrorList) {
-    check_field(versions, |v| v.schema.as_ref(), spec, ("validation", "schema"), errs, version::schema);
+fn validate_per_version_fields(versions: &[CustomResourceDefinitionVersion], spec: &Path, errs: &mut ErrorList) {
+    check_field(versions, |v| v.schema.as_ref(), spec, ("validation", "schema"), errs, version::validate_schema);
     check_field(
         versions,
         |v| v.subresources.as_ref(),
         spec,
         ("subresources", "subresources"),
         errs,
-        version::subresources,
+        version::validate_subresources,
     );
     let columns = "additionalPrinterColumns";
     check_field(versions, |v| v.additional_printer_columns.as_ref(), spec, (columns, columns), errs, version::columns);
@@ -122,7 +122,7 @@ fn per_version_fields(versions: &[CustomResourceDefinitionVersion], spec: &Path,
     let shared = versions.iter().all(|version| version.selectable_fields == versions[0].selectable_fields);
     for (at, version) in versions.iter().enumerate() {
         let path = if shared { spec.clone() } else { spec.child("versions").index(at) };
-        version::selectable_fields(version, &path.child("selectableFields"), errs);
+        version::validate_selectable_fields(version, &path.child("selectableFields"), errs);
     }
 }
 
@@ -153,7 +153,7 @@ fn check_field<T: PartialEq>(
 }
 
 /// A version cannot be removed while objects may be stored in it.
-pub(crate) fn stored_versions(object: &CustomResourceDefinition, errs: &mut ErrorList) {
+pub(crate) fn validate_stored_versions(object: &CustomResourceDefinition, errs: &mut ErrorList) {
     let path = Path::new("status").child("storedVersions");
     let stored = object.status.as_ref().and_then(|status| status.stored_versions.as_deref()).unwrap_or_default();
     if stored.is_empty() {
@@ -178,7 +178,7 @@ pub(crate) fn stored_versions(object: &CustomResourceDefinition, errs: &mut Erro
 }
 
 /// Groups under `k8s.io` and `kubernetes.io` need the API approval annotation.
-pub fn approval(object: &CustomResourceDefinition, errs: &mut ErrorList) {
+pub fn validate_approval(object: &CustomResourceDefinition, errs: &mut ErrorList) {
     let group = &object.spec.group;
     if !["k8s.io", "kubernetes.io"].iter().any(|domain| group == domain || group.ends_with(&format!(".{domain}"))) {
         return;

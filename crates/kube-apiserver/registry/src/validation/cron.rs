@@ -1,7 +1,7 @@
 //! Cron schedules: five fields or a descriptor. Errors have the messages of the parser that upstream uses.
 
 /// The range of one field, and the names of its values.
-struct Bounds {
+struct FieldBounds {
     min: u32,
     max: u32,
     names: &'static [&'static str],
@@ -9,12 +9,12 @@ struct Bounds {
 
 const MONTHS: [&str; 13] = ["", "jan", "feb", "mar", "apr", "may", "jun", "jul", "aug", "sep", "oct", "nov", "dec"];
 const DAYS: [&str; 7] = ["sun", "mon", "tue", "wed", "thu", "fri", "sat"];
-const FIELDS: [Bounds; 5] = [
-    Bounds { min: 0, max: 59, names: &[] },
-    Bounds { min: 0, max: 23, names: &[] },
-    Bounds { min: 1, max: 31, names: &[] },
-    Bounds { min: 1, max: 12, names: &MONTHS },
-    Bounds { min: 0, max: 6, names: &DAYS },
+const FIELDS: [FieldBounds; 5] = [
+    FieldBounds { min: 0, max: 59, names: &[] },
+    FieldBounds { min: 0, max: 23, names: &[] },
+    FieldBounds { min: 1, max: 31, names: &[] },
+    FieldBounds { min: 1, max: 12, names: &MONTHS },
+    FieldBounds { min: 0, max: 6, names: &DAYS },
 ];
 const DESCRIPTORS: [&str; 8] =
     ["@yearly", "@annually", "@monthly", "@weekly", "@daily", "@midnight", "@hourly", "@every"];
@@ -25,18 +25,18 @@ pub fn parse(schedule: &str) -> Result<(), String> {
         return Err("empty spec string".to_owned());
     }
     if schedule.starts_with('@') {
-        return descriptor(schedule);
+        return check_descriptor(schedule);
     }
     let fields: Vec<&str> = schedule.split_whitespace().collect();
     if fields.len() != FIELDS.len() {
         return Err(format!("expected exactly 5 fields, found {}: [{}]", fields.len(), fields.join(" ")));
     }
-    fields.iter().zip(&FIELDS).try_for_each(|(text, bounds)| field(text, bounds))
+    fields.iter().zip(&FIELDS).try_for_each(|(text, bounds)| check_field(text, bounds))
 }
 
-fn descriptor(text: &str) -> Result<(), String> {
+fn check_descriptor(text: &str) -> Result<(), String> {
     if let Some(duration) = text.strip_prefix("@every ") {
-        return match period(duration).is_some() {
+        return match every_interval_seconds(duration).is_some() {
             true => Ok(()),
             false => Err(format!("failed to parse duration {text}: time: invalid duration \"{duration}\"")),
         };
@@ -49,17 +49,19 @@ fn descriptor(text: &str) -> Result<(), String> {
 
 /// Returns the interval of `@every 1h30m` in seconds, at least one. The controller uses this too, so every accepted
 /// schedule can run.
-pub fn period(text: &str) -> Option<u64> {
+pub fn every_interval_seconds(text: &str) -> Option<u64> {
     let nanoseconds = schema::cel::duration::strict(text)?;
     Some((nanoseconds / 1_000_000_000).max(1).unsigned_abs())
 }
 
-fn field(text: &str, bounds: &Bounds) -> Result<(), String> {
-    text.split(',').filter(|expression| !expression.is_empty()).try_for_each(|expression| range(expression, bounds))
+fn check_field(text: &str, bounds: &FieldBounds) -> Result<(), String> {
+    text.split(',')
+        .filter(|expression| !expression.is_empty())
+        .try_for_each(|expression| check_range(expression, bounds))
 }
 
 /// Checks one item of a field: `number`, `from-to` or `*`, each with an optional `/step`.
-fn range(expression: &str, bounds: &Bounds) -> Result<(), String> {
+fn check_range(expression: &str, bounds: &FieldBounds) -> Result<(), String> {
     let steps: Vec<&str> = expression.split('/').collect();
     let ends: Vec<&str> = steps[0].split('-').collect();
     let (start, mut end) = match ends.as_slice() {
@@ -77,7 +79,7 @@ fn range(expression: &str, bounds: &Bounds) -> Result<(), String> {
             if ends.len() == 1 {
                 end = bounds.max;
             }
-            number(step)?
+            parse_number(step)?
         }
         _ => return Err(format!("too many slashes: {expression}")),
     };
@@ -96,15 +98,15 @@ fn range(expression: &str, bounds: &Bounds) -> Result<(), String> {
     Ok(())
 }
 
-fn number_or_name(text: &str, bounds: &Bounds) -> Result<u32, String> {
+fn number_or_name(text: &str, bounds: &FieldBounds) -> Result<u32, String> {
     let name = text.to_ascii_lowercase();
     match bounds.names.iter().position(|n| !n.is_empty() && *n == name) {
         Some(index) => Ok(index as u32),
-        None => number(text),
+        None => parse_number(text),
     }
 }
 
-fn number(text: &str) -> Result<u32, String> {
+fn parse_number(text: &str) -> Result<u32, String> {
     match text.parse::<i64>() {
         Ok(number) if number < 0 => Err(format!("negative number ({number}) not allowed: {text}")),
         Ok(number) => u32::try_from(number).map_err(|_| format!("failed to parse int from {text}")),

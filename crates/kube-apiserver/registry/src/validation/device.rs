@@ -19,8 +19,8 @@ use super::{Error, ErrorList, Path, items, maybe_one_of, one_of, resources, text
 
 pub(crate) const MAX_CONFIGS: usize = 32;
 const MAX_SELECTORS: usize = 32;
-const MAX_EXPRESSION: usize = 10 << 10;
-const MAX_PARAMETERS: usize = 10 << 10;
+const MAX_EXPRESSION_BYTES: usize = 10 << 10;
+const MAX_PARAMETERS_BYTES: usize = 10 << 10;
 const MAX_TOLERATIONS: usize = 16;
 const MAX_BINDING_CONDITIONS: usize = 4;
 const EFFECTS: [&str; 3] = ["NoExecute", "NoSchedule", "None"];
@@ -65,12 +65,12 @@ pub(crate) fn bounded_set<T>(
 }
 
 /// Unchanged fields are not validated again, because the rules may have changed since they were written.
-pub fn class(new: &DeviceClassSpec, old: Option<&DeviceClassSpec>, path: &Path, errs: &mut ErrorList) {
+pub fn class_spec(new: &DeviceClassSpec, old: Option<&DeviceClassSpec>, path: &Path, errs: &mut ErrorList) {
     let is_unchanged = old.is_some_and(|old| old.selectors == new.selectors);
     selectors(&new.selectors, is_unchanged, &path.child("selectors"), errs);
     let is_unchanged = old.is_some_and(|old| old.config == new.config);
     bounded_list(&new.config, MAX_CONFIGS, &path.child("config"), errs, |config, path, errs| {
-        configuration(config.opaque.as_ref(), is_unchanged, path, errs);
+        opaque_config(config.opaque.as_ref(), is_unchanged, path, errs);
     });
     if let Some(name) = new.extended_resource_name.as_deref().filter(|name| !resources::is_extended(name)) {
         let detail = "must be a valid extended resource name";
@@ -84,16 +84,16 @@ pub(crate) fn selectors(list: &Option<Vec<DeviceSelector>>, is_unchanged: bool, 
         match &selector.cel {
             None => errs.push(Error::required(&path, "")),
             Some(_) if is_unchanged => {}
-            Some(cel) => expression(&cel.expression, &path.child("expression"), errs),
+            Some(cel) => cel_expression(&cel.expression, &path.child("expression"), errs),
         }
     });
 }
 
-fn expression(text: &str, path: &Path, errs: &mut ErrorList) {
-    if text.len() > MAX_EXPRESSION {
-        return errs.push(Error::too_long(path, MAX_EXPRESSION));
+fn cel_expression(text: &str, path: &Path, errs: &mut ErrorList) {
+    if text.len() > MAX_EXPRESSION_BYTES {
+        return errs.push(Error::too_long(path, MAX_EXPRESSION_BYTES));
     }
-    errs.push(match cel::device::admit(text) {
+    errs.push(match cel::device::is_within_cost_limit(text) {
         Ok(true) => return,
         Ok(false) => Error::forbidden(path, "too complex, exceeds cost limit"),
         Err(CheckError::WrongType { found, .. }) => {
@@ -103,7 +103,7 @@ fn expression(text: &str, path: &Path, errs: &mut ErrorList) {
     });
 }
 
-pub(crate) fn configuration(
+pub(crate) fn opaque_config(
     given: Option<&OpaqueDeviceConfiguration>,
     is_unchanged: bool,
     path: &Path,
@@ -114,7 +114,7 @@ pub(crate) fn configuration(
         return errs.push(Error::required(&path, ""));
     };
     names::driver(&given.driver, &path.child("driver"), errs);
-    let max = if is_unchanged { usize::MAX } else { MAX_PARAMETERS };
+    let max = if is_unchanged { usize::MAX } else { MAX_PARAMETERS_BYTES };
     object(&given.parameters.0, max, &path.child("parameters"), errs);
 }
 

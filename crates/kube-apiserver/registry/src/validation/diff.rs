@@ -3,9 +3,9 @@
 use std::fmt::Write as _;
 
 /// Unchanged lines on either side of a change.
-const CONTEXT: usize = 3;
+const CONTEXT_LINES: usize = 3;
 /// If the changed region has more pairs of an old and a new line than this, all of its lines are shown as changed.
-const MAX_PAIRS: usize = 1 << 20;
+const MAX_LINE_PAIRS: usize = 1 << 20;
 /// A diff is cut off after so many lines.
 const MAX_LINES: usize = 2000;
 
@@ -16,8 +16,9 @@ pub fn unified(old: &str, new: &str) -> String {
     let lines = diff_lines(&old.lines().collect::<Vec<_>>(), &new.lines().collect::<Vec<_>>());
     let changes: Vec<usize> = (0..lines.len()).filter(|at| lines[*at].0 != ' ').take(MAX_LINES).collect();
     let mut out = String::new();
-    for hunk in changes.chunk_by(|one, next| next - one <= 2 * CONTEXT + 1) {
-        let (from, to) = (hunk[0].saturating_sub(CONTEXT), lines.len().min(hunk[hunk.len() - 1] + CONTEXT + 1));
+    for hunk in changes.chunk_by(|one, next| next - one <= 2 * CONTEXT_LINES + 1) {
+        let (from, to) =
+            (hunk[0].saturating_sub(CONTEXT_LINES), lines.len().min(hunk[hunk.len() - 1] + CONTEXT_LINES + 1));
         let [old, new] = ['+', '-'].map(|other| {
             let count = |lines: &[Line<'_>]| lines.iter().filter(|(sign, _)| *sign != other).count();
             format!("{},{}", count(&lines[..from]) + 1, count(&lines[from..to]))
@@ -33,7 +34,7 @@ pub fn unified(old: &str, new: &str) -> String {
 fn diff_lines<'a>(old: &[&'a str], new: &[&'a str]) -> Vec<Line<'a>> {
     let head = old.iter().zip(new).take_while(|(a, b)| a == b).count();
     let tail = old[head..].iter().rev().zip(new[head..].iter().rev()).take_while(|(a, b)| a == b).count();
-    let middle = aligned(&old[head..old.len() - tail], &new[head..new.len() - tail]);
+    let middle = align_by_lcs(&old[head..old.len() - tail], &new[head..new.len() - tail]);
     [with_sign(' ', &old[..head]), middle, with_sign(' ', &old[old.len() - tail..])].concat()
 }
 
@@ -41,8 +42,8 @@ fn with_sign<'a>(sign: char, lines: &[&'a str]) -> Vec<Line<'a>> {
     lines.iter().map(|line| (sign, *line)).collect()
 }
 
-fn aligned<'a>(old: &[&'a str], new: &[&'a str]) -> Vec<Line<'a>> {
-    if (old.len() + 1).saturating_mul(new.len() + 1) > MAX_PAIRS {
+fn align_by_lcs<'a>(old: &[&'a str], new: &[&'a str]) -> Vec<Line<'a>> {
+    if (old.len() + 1).saturating_mul(new.len() + 1) > MAX_LINE_PAIRS {
         return [with_sign('-', old), with_sign('+', new)].concat();
     }
     // `common[i][j]` is the length of the longest common subsequence of `old[i..]` and `new[j..]`.

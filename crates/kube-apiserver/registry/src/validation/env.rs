@@ -75,7 +75,7 @@ fn value_from(source: &EnvVarSource, value: &str, path: &Path, errs: &mut ErrorL
 }
 
 /// Splits a path such as `metadata.labels['x']` into its field and its key.
-fn subscript(field_path: &str) -> Option<(&str, &str)> {
+fn split_subscript(field_path: &str) -> Option<(&str, &str)> {
     let (field, rest) = field_path.split_once("['")?;
     Some((field, rest.strip_suffix("']")?))
 }
@@ -93,7 +93,7 @@ pub(crate) fn field_ref(field: &ObjectFieldSelector, allowed: &[&str], path: &Pa
     if let Some(version) = field.api_version.as_deref().filter(|version| *version != "v1") {
         let detail = format!("error converting fieldPath: unsupported pod version: {version}");
         errs.push(Error::invalid(&at, field.field_path.as_str(), &detail));
-    } else if let Some((map, key)) = subscript(&field.field_path) {
+    } else if let Some((map, key)) = split_subscript(&field.field_path) {
         match map {
             "metadata.annotations" => push_invalid(names::qualified_name(&key.to_lowercase()), key, path, errs),
             "metadata.labels" => check_name(key, names::qualified_name, path, errs),
@@ -141,21 +141,21 @@ pub(crate) fn resource_field_ref(field: &ResourceFieldSelector, volume: bool, pa
     {
         errs.push(Error::not_supported(&path.child("resource"), field.resource.as_str(), &ENV_RESOURCES));
     } else if let Some(divisor) = &field.divisor
-        && !divisor_fits(&field.resource, &divisor.0)
+        && !is_valid_divisor(&field.resource, &divisor.0)
     {
-        const BYTES: &str = "1, 1k, 1M, 1G, 1T, 1P, 1E, 1Ki, 1Mi, 1Gi, 1Ti, 1Pi, 1Ei";
+        const BYTE_DIVISORS: &str = "1, 1k, 1M, 1G, 1T, 1P, 1E, 1Ki, 1Mi, 1Gi, 1Ti, 1Pi, 1Ei";
         let (values, what) = match field.resource.split_once('.').map_or("", |(_, name)| name) {
             "cpu" => ("1m and 1", "cpu"),
-            "memory" => (BYTES, "memory"),
-            "ephemeral-storage" => (BYTES, "local ephemeral storage"),
-            _ => (BYTES, "hugepages"),
+            "memory" => (BYTE_DIVISORS, "memory"),
+            "ephemeral-storage" => (BYTE_DIVISORS, "local ephemeral storage"),
+            _ => (BYTE_DIVISORS, "hugepages"),
         };
         let detail = format!("only divisor's values {values} are supported with the {what} resource");
         errs.push(Error::invalid(&path.child("divisor"), field.resource.as_str(), &detail));
     }
 }
 
-fn divisor_fits(resource: &str, divisor: &str) -> bool {
+fn is_valid_divisor(resource: &str, divisor: &str) -> bool {
     let Some(value) = resources::value(divisor) else { return false };
     if value.is_zero() {
         return true;
@@ -177,10 +177,10 @@ pub fn env_from(sources: &Option<Vec<EnvFromSource>>, list: &Path, errs: &mut Er
         let prefix = text(&source.prefix);
         maybe_name(prefix, names::env_name, &path.child("prefix"), errs);
         if let Some(config_map) = &source.config_map_ref {
-            required_name(&config_map.name, source_name, &path.child("configMapRef").child("name"), errs);
+            required_name(&config_map.name, source_name_errors, &path.child("configMapRef").child("name"), errs);
         }
         if let Some(secret) = &source.secret_ref {
-            required_name(&secret.name, source_name, &path.child("secretRef").child("name"), errs);
+            required_name(&secret.name, source_name_errors, &path.child("secretRef").child("name"), errs);
         }
         match (&source.config_map_ref, &source.secret_ref) {
             (None, None) => {
@@ -195,7 +195,7 @@ pub fn env_from(sources: &Option<Vec<EnvFromSource>>, list: &Path, errs: &mut Er
 }
 
 /// Validates the name of a ConfigMap or Secret as a name prefix, as upstream does.
-fn source_name(name: &str) -> Vec<String> {
+fn source_name_errors(name: &str) -> Vec<String> {
     api::names::NameRule::Subdomain.check(name, true)
 }
 

@@ -23,7 +23,7 @@ pub fn policies(job: &JobSpec, path: &Path, errs: &mut ErrorList) {
         }
     }
     if let Some(policy) = &job.success_policy {
-        success(policy, job, &path.child("successPolicy"), errs);
+        success_policy(policy, job, &path.child("successPolicy"), errs);
     }
     // A failure policy needs the pod to have terminated, to know how it failed.
     let allowed: &[&str] =
@@ -78,7 +78,7 @@ fn failure_rule(rule: &PodFailurePolicyRule, job: &JobSpec, path: &Path, errs: &
         (None, None) => "specifying one of OnExitCodes and OnPodConditions is required",
         _ => return,
     };
-    errs.push(Error::invalid_shown(path, detail, ""));
+    errs.push(Error::invalid_json(path, detail, ""));
 }
 
 fn exit_codes(codes: &PodFailurePolicyOnExitCodesRequirement, job: &JobSpec, path: &Path, errs: &mut ErrorList) {
@@ -102,7 +102,7 @@ fn exit_codes(codes: &PodFailurePolicyOnExitCodesRequirement, job: &JobSpec, pat
     }
 }
 
-fn success(policy: &SuccessPolicy, job: &JobSpec, path: &Path, errs: &mut ErrorList) {
+fn success_policy(policy: &SuccessPolicy, job: &JobSpec, path: &Path, errs: &mut ErrorList) {
     if text(&job.completion_mode) != "Indexed" {
         return errs.push(shown::invalid(path, policy, "requires indexed completion mode"));
     }

@@ -29,7 +29,7 @@ pub fn update(new: &Job, old: &Job, errs: &mut ErrorList) {
     let (now, was) = (new.status.clone().unwrap_or_default(), old.status.clone().unwrap_or_default());
     active_counts(&now, errs);
     terminated_counts(&now, &was, job, errs);
-    uncounted(&now, errs);
+    uncounted_pods(&now, errs);
     conditions(&now, &was, errs);
     start_time(&now, &was, job, errs);
     completion_time(&now, &was, errs);
@@ -72,7 +72,7 @@ fn terminated_counts(now: &JobStatus, was: &JobStatus, job: &JobSpec, errs: &mut
     }
 }
 
-fn uncounted(now: &JobStatus, errs: &mut ErrorList) {
+fn uncounted_pods(now: &JobStatus, errs: &mut ErrorList) {
     let Some(pods) = &now.uncounted_terminated_pods else { return };
     let (path, mut seen) = (status().child("uncountedTerminatedPods"), BTreeSet::new());
     for (path, uid) in
@@ -90,7 +90,7 @@ fn uncounted(now: &JobStatus, errs: &mut ErrorList) {
 }
 
 fn conditions(now: &JobStatus, was: &JobStatus, errs: &mut ErrorList) {
-    let mut reject = |detail: &str| errs.push(Error::invalid_shown(&status().child("conditions"), detail, ""));
+    let mut reject = |detail: &str| errs.push(Error::invalid_json(&status().child("conditions"), detail, ""));
     for (kind, other, wanted, detail) in CONDITION_RULES {
         if is_condition_true(now, kind) && is_condition_true(now, other) != wanted {
             reject(detail);
@@ -153,15 +153,16 @@ fn indexes(now: &JobStatus, job: &JobSpec, errs: &mut ErrorList) {
             errs.push(Error::invalid(&status().child(name), list, &format!("error parsing {name}: {why}")));
         }
     }
-    if let Some(index) = first_shared(completed, failed) {
+    if let Some(index) = first_common_index(completed, failed) {
         let detail = format!("failedIndexes and completedIndexes overlap at index: {index}");
         errs.push(Error::invalid(&status().child("failedIndexes"), failed, &detail));
     }
 }
 
 /// Returns the lowest index that is in both sorted lists, which look like `1,3-5`.
-fn first_shared(one: &str, other: &str) -> Option<i32> {
-    let (mut one, mut other) = (one.split(',').map_while(interval), other.split(',').map_while(interval));
+fn first_common_index(one: &str, other: &str) -> Option<i32> {
+    let (mut one, mut other) =
+        (one.split(',').map_while(parse_index_range), other.split(',').map_while(parse_index_range));
     let (mut a, mut b) = (one.next()?, other.next()?);
     loop {
         if a.1 < b.0 {
@@ -174,7 +175,7 @@ fn first_shared(one: &str, other: &str) -> Option<i32> {
     }
 }
 
-fn interval(range: &str) -> Option<(i32, i32)> {
+fn parse_index_range(range: &str) -> Option<(i32, i32)> {
     let (first, last) = range.split_once('-').unwrap_or((range, range));
     first.parse().ok().zip(last.parse().ok())
 }

@@ -9,14 +9,14 @@ use super::{
 };
 
 /// Upstream capitalizes this field name in error paths.
-const RANGES: &str = "LoadBalancerSourceRanges";
+const SOURCE_RANGES_FIELD: &str = "LoadBalancerSourceRanges";
 const RANGES_ANNOTATION: &str = "service.beta.kubernetes.io/load-balancer-source-ranges";
 const ONLY_LOAD_BALANCER: &str = "may only be used when `type` is 'LoadBalancer'";
 
 pub fn spec_fields(s: &ServiceSpec, errs: &mut ErrorList) {
     if text(&s.type_) != "LoadBalancer" {
         let set = [
-            (s.load_balancer_source_ranges.as_ref().is_some_and(|ranges| !ranges.is_empty()), RANGES),
+            (s.load_balancer_source_ranges.as_ref().is_some_and(|ranges| !ranges.is_empty()), SOURCE_RANGES_FIELD),
             (s.allocate_load_balancer_node_ports.is_some(), "allocateLoadBalancerNodePorts"),
             (s.load_balancer_class.is_some(), "loadBalancerClass"),
         ];
@@ -24,13 +24,13 @@ pub fn spec_fields(s: &ServiceSpec, errs: &mut ErrorList) {
     } else if let Some(class) = &s.load_balancer_class {
         check_name(class, names::qualified_name, &spec().child("loadBalancerClass"), errs);
     }
-    for (path, range) in items(&s.load_balancer_source_ranges, &spec().child(RANGES)) {
+    for (path, range) in items(&s.load_balancer_source_ranges, &spec().child(SOURCE_RANGES_FIELD)) {
         push_invalid(names::cidr(range.trim()), range, &path, errs);
     }
 }
 
 /// Validates the source ranges annotation, which applies if the field is empty.
-pub(crate) fn annotated_ranges(all: &Labels, s: &ServiceSpec, errs: &mut ErrorList) {
+pub(crate) fn source_ranges_annotation(all: &Labels, s: &ServiceSpec, errs: &mut ErrorList) {
     let has_field = s.load_balancer_source_ranges.as_ref().is_some_and(|ranges| !ranges.is_empty());
     let Some(ranges) = all.get(RANGES_ANNOTATION).filter(|_| !has_field) else { return };
     let path = Path::new("metadata.annotations").key(RANGES_ANNOTATION);

@@ -33,7 +33,7 @@ pub fn metric(m: &MetricSpec, path: &Path, errs: &mut ErrorList) {
 
 fn resource_metrics(m: &MetricSpec, path: &Path, errs: &mut ErrorList) {
     if let Some(of) = &m.resource {
-        resource(&of.name, &of.target, &path.child("resource"), errs);
+        resource_target(&of.name, &of.target, &path.child("resource"), errs);
     }
     if let Some(of) = &m.container_resource {
         let path = path.child("containerResource");
@@ -44,12 +44,12 @@ fn resource_metrics(m: &MetricSpec, path: &Path, errs: &mut ErrorList) {
             errs.push(Error::required(&path.child("container"), "must specify a container"));
         }
         maybe_name(&of.container, names::dns_label, &path.child("container"), errs);
-        resource(&of.name, &of.target, &path, errs);
+        resource_target(&of.name, &of.target, &path, errs);
     }
 }
 
 /// The target of a resource metric is a utilization of the request, or an average value per pod.
-fn resource(name: &str, of: &MetricTarget, path: &Path, errs: &mut ErrorList) {
+fn resource_target(name: &str, of: &MetricTarget, path: &Path, errs: &mut ErrorList) {
     if name.is_empty() {
         errs.push(Error::required(&path.child("name"), "must specify a resource name"));
     }

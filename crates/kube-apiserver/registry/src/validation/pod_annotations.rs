@@ -26,11 +26,11 @@ pub fn annotations(all: &Option<Labels>, spec: &PodSpec, path: &Path, errs: &mut
         if key == TOLERATIONS {
             scheduling::tolerations(&embedded(TOLERATIONS, value, path, errs), &path.child(TOLERATIONS), errs);
         }
-        if key == DELETION_COST && !is_cost(value) {
+        if key == DELETION_COST && !is_valid_deletion_cost(value) {
             errs.push(Error::invalid(&path.key(key), value, "must be a 32bit integer"));
-        } else if key.starts_with(APP_ARMOR) && !is_profile(value) && !value.is_empty() {
+        } else if key.starts_with(APP_ARMOR) && !is_valid_profile(value) && !value.is_empty() {
             errs.push(Error::invalid(&path.key(key), value, &format!("invalid AppArmor profile name: {value:?}")));
-        } else if is_seccomp(key) && !is_profile(value) && value != "docker/default" {
+        } else if is_seccomp(key) && !is_valid_profile(value) && value != "docker/default" {
             errs.push(Error::invalid(&path.child(key), value, "must be a valid seccomp profile"));
         } else if let Some(file) = value.strip_prefix("localhost/").filter(|_| is_seccomp(key)) {
             volume_mount::relative_path(file, &path.child(key), errs);
@@ -60,7 +60,7 @@ pub fn embedded<T: serde::de::DeserializeOwned>(key: &str, json: &str, path: &Pa
 }
 
 /// A mirror pod must have a node name, like the static pod that it represents.
-pub fn mirror(all: &Option<Labels>, spec: &PodSpec, path: &Path, errs: &mut ErrorList) {
+pub fn check_mirror_pod(all: &Option<Labels>, spec: &PodSpec, path: &Path, errs: &mut ErrorList) {
     if let Some(value) = all.as_ref().and_then(|all| all.get(MIRROR)).filter(|_| text(&spec.node_name).is_empty()) {
         let detail = "must set spec.nodeName if mirror pod annotation is set";
         errs.push(Error::invalid(&path.key(MIRROR), value.as_str(), detail));
@@ -68,11 +68,11 @@ pub fn mirror(all: &Option<Labels>, spec: &PodSpec, path: &Path, errs: &mut Erro
 }
 
 /// An annotation and the field that has replaced it must name the same profile. `path` is that of the spec.
-pub fn same_profiles(all: &Option<Labels>, spec: &PodSpec, path: &Path, errs: &mut ErrorList) {
+pub fn check_profiles_match(all: &Option<Labels>, spec: &PodSpec, path: &Path, errs: &mut ErrorList) {
     let Some(all) = all else { return };
     let of_pod = spec.security_context.as_ref();
     if let Some((annotation, profile)) = all.get(POD_SECCOMP).zip(of_pod.and_then(|of| of.seccomp_profile.as_ref())) {
-        same_seccomp(annotation, profile, &path.child("securityContext"), errs);
+        check_seccomp_match(annotation, profile, &path.child("securityContext"), errs);
     }
     let pod_profile = of_pod.and_then(|of| of.app_armor_profile.as_ref());
     let on_windows = spec.os.as_ref().is_some_and(|os| os.name == "windows");
@@ -83,7 +83,7 @@ pub fn same_profiles(all: &Option<Labels>, spec: &PodSpec, path: &Path, errs: &m
         if let Some((annotation, profile)) =
             annotation(CONTAINER_SECCOMP).zip(context.and_then(|of| of.seccomp_profile.as_ref()))
         {
-            same_seccomp(annotation, profile, &path, errs);
+            check_seccomp_match(annotation, profile, &path, errs);
         }
         let profile = context.and_then(|of| of.app_armor_profile.as_ref()).or(pod_profile).filter(|_| !on_windows);
         if let Some((annotation, profile)) = annotation(APP_ARMOR).zip(profile) {
@@ -95,7 +95,7 @@ pub fn same_profiles(all: &Option<Labels>, spec: &PodSpec, path: &Path, errs: &m
     }
 }
 
-fn same_seccomp(annotation: &str, profile: &SeccompProfile, context: &Path, errs: &mut ErrorList) {
+fn check_seccomp_match(annotation: &str, profile: &SeccompProfile, context: &Path, errs: &mut ErrorList) {
     let annotation = if annotation == "docker/default" { "runtime/default" } else { annotation };
     let at = context.child("seccompProfile");
     errs.extend(mismatch("seccomp", annotation, &profile.type_, &profile.localhost_profile, &at).into_iter().collect());
@@ -130,11 +130,11 @@ fn is_seccomp(key: &str) -> bool {
     key == POD_SECCOMP || key.starts_with(CONTAINER_SECCOMP)
 }
 
-fn is_profile(value: &str) -> bool {
+fn is_valid_profile(value: &str) -> bool {
     matches!(value, "runtime/default" | "unconfined") || value.starts_with("localhost/")
 }
 
-fn is_cost(value: &str) -> bool {
+fn is_valid_deletion_cost(value: &str) -> bool {
     value == "0" || (!value.starts_with(['+', '0']) && value.parse::<i32>().is_ok())
 }
 

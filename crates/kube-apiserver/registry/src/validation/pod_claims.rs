@@ -20,11 +20,11 @@ pub fn claims(list: &Option<Vec<PodResourceClaim>>, path: &Path, errs: &mut Erro
         } else {
             check_name(&claim.name, names::dns_label, &at, errs);
         }
-        source(claim, &path, errs);
+        claim_source(claim, &path, errs);
     }
 }
 
-fn source(claim: &PodResourceClaim, path: &Path, errs: &mut ErrorList) {
+fn claim_source(claim: &PodResourceClaim, path: &Path, errs: &mut ErrorList) {
     match (&claim.resource_claim_name, &claim.resource_claim_template_name) {
         (Some(_), Some(_)) => {
             let detail = "at most one of `resourceClaimName` or `resourceClaimTemplateName` may be specified";
@@ -46,7 +46,7 @@ fn source(claim: &PodResourceClaim, path: &Path, errs: &mut ErrorList) {
 }
 
 /// Validates the claims that a container uses. Each is a whole claim of its pod, or one request of it.
-pub fn used(list: &Option<Vec<ResourceClaim>>, of_pod: &BTreeSet<&str>, path: &Path, errs: &mut ErrorList) {
+pub fn container_claims(list: &Option<Vec<ResourceClaim>>, of_pod: &BTreeSet<&str>, path: &Path, errs: &mut ErrorList) {
     let mut seen = BTreeSet::<(&str, &str)>::new();
     for (path, claim) in items(list, path) {
         let (name, request) = (claim.name.as_str(), text(&claim.request));

@@ -9,8 +9,8 @@ const MAX_USER_BYTES: usize = 104;
 const MAX_CREDENTIAL_BYTES: usize = 64 << 10;
 const NOT_ON_WINDOWS: &str = "cannot be set for a windows pod";
 
-pub fn fields(pod: &PodSpec, path: &Path, errs: &mut ErrorList) {
-    if runs_on(pod, "windows") {
+pub fn os_specific_fields(pod: &PodSpec, path: &Path, errs: &mut ErrorList) {
+    if has_os_name(pod, "windows") {
         let set = [
             (pod.host_users.is_some(), "hostUsers"),
             (pod.host_pid == Some(true), "hostPID"),
@@ -28,13 +28,13 @@ pub fn fields(pod: &PodSpec, path: &Path, errs: &mut ErrorList) {
     }
 }
 
-fn runs_on(pod: &PodSpec, name: &str) -> bool {
+fn has_os_name(pod: &PodSpec, name: &str) -> bool {
     pod.os.as_ref().is_some_and(|os| os.name == name)
 }
 
 fn pod_context(c: &PodSecurityContext, pod: &PodSpec, path: &Path, errs: &mut ErrorList) {
-    c.windows_options.iter().for_each(|of| options(of, pod, &path.child("windowsOptions"), errs));
-    if runs_on(pod, "windows") {
+    c.windows_options.iter().for_each(|of| windows_options(of, pod, &path.child("windowsOptions"), errs));
+    if has_os_name(pod, "windows") {
         let set = [
             (c.app_armor_profile.is_some(), "appArmorProfile"),
             (c.se_linux_options.is_some(), "seLinuxOptions"),
@@ -53,8 +53,8 @@ fn pod_context(c: &PodSecurityContext, pod: &PodSpec, path: &Path, errs: &mut Er
 }
 
 fn container_context(c: &SecurityContext, pod: &PodSpec, path: &Path, errs: &mut ErrorList) {
-    c.windows_options.iter().for_each(|of| options(of, pod, &path.child("windowsOptions"), errs));
-    if runs_on(pod, "windows") {
+    c.windows_options.iter().for_each(|of| windows_options(of, pod, &path.child("windowsOptions"), errs));
+    if has_os_name(pod, "windows") {
         let set = [
             (c.app_armor_profile.is_some(), "appArmorProfile"),
             (c.se_linux_options.is_some(), "seLinuxOptions"),
@@ -71,8 +71,8 @@ fn container_context(c: &SecurityContext, pod: &PodSpec, path: &Path, errs: &mut
     }
 }
 
-fn options(of: &WindowsSecurityContextOptions, pod: &PodSpec, path: &Path, errs: &mut ErrorList) {
-    if runs_on(pod, "linux") {
+fn windows_options(of: &WindowsSecurityContextOptions, pod: &PodSpec, path: &Path, errs: &mut ErrorList) {
+    if has_os_name(pod, "linux") {
         errs.push(Error::forbidden(path, "windows options cannot be set for a linux pod"));
     }
     if let Some(name) = &of.gmsa_credential_spec_name {

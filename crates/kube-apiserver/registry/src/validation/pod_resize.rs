@@ -24,7 +24,7 @@ pub fn pod_resize(new: &Pod, old: &Pod, errs: &mut ErrorList) {
     if class != resources::qos_class(spec) {
         errs.push(Error::invalid(&path, class, "Pod QOS Class may not change as a result of resizing"));
     }
-    if !is_supported(old) {
+    if !kubelet_supports_resize(old) {
         errs.push(Error::forbidden(&path, "Pod running on node without support for resize"));
     }
     let init = |spec: &PodSpec| spec.init_containers.clone().unwrap_or_default();
@@ -35,14 +35,14 @@ pub fn pod_resize(new: &Pod, old: &Pod, errs: &mut ErrorList) {
     {
         for (index, one) in list.iter().enumerate() {
             let at = path.child(field).index(index).child("resizePolicy");
-            container::resize_policy(one, text(&spec.restart_policy), &at, errs);
+            container::validate_resize_policy(one, text(&spec.restart_policy), &at, errs);
         }
     }
-    pod_resources::resized(spec, before, &path, errs);
+    pod_resources::check_resize(spec, before, &path, errs);
 }
 
 /// A kubelet that supports resizing reports the resources of containers in their statuses.
-fn is_supported(pod: &Pod) -> bool {
+fn kubelet_supports_resize(pod: &Pod) -> bool {
     let statuses = pod.status.iter().flat_map(|s| s.container_statuses.iter().flatten());
     let mut running = statuses.filter(|s| s.state.as_ref().is_some_and(|state| state.running.is_some()));
     running.next().is_none_or(|status| status.resources.is_some())
@@ -61,7 +61,7 @@ fn containers(field: &str, new: &[Container], old: &[Container], spec: &Path, er
             errs.push(Error::forbidden(&path.child("name"), &detail));
             continue;
         }
-        resized(new, old, &path.child("resources"), errs);
+        check_container_resize(new, old, &path.child("resources"), errs);
         if field == "initContainers" {
             init_container(new, old, &path, errs);
         } else if with_old_resources(new, old) != with_old_resources(old, old) {
@@ -82,7 +82,7 @@ fn init_container(new: &Container, old: &Container, path: &Path, errs: &mut Erro
     }
 }
 
-fn resized(new: &Container, old: &Container, path: &Path, errs: &mut ErrorList) {
+fn check_container_resize(new: &Container, old: &Container, path: &Path, errs: &mut ErrorList) {
     let none = ResourceRequirements::default();
     let (new, old) = (new.resources.as_ref().unwrap_or(&none), old.resources.as_ref().unwrap_or(&none));
     resources::requirements(new, path, errs);

@@ -6,7 +6,7 @@ use super::{Error, ErrorList, Path, resources};
 use crate::amounts::Amounts;
 use crate::pod_amounts::{self, is_pod_level};
 
-const SUPPORTED: [&str; 3] = ["cpu", "hugepages-", "memory"];
+const POD_LEVEL_RESOURCES: [&str; 3] = ["cpu", "hugepages-", "memory"];
 
 pub fn pod_resources(spec: &PodSpec, path: &Path, errs: &mut ErrorList) {
     let Some(pod_level) = &spec.resources else { return };
@@ -17,7 +17,7 @@ pub fn pod_resources(spec: &PodSpec, path: &Path, errs: &mut ErrorList) {
     if pod_level.claims.as_ref().is_some_and(|claims| !claims.is_empty()) {
         errs.push(Error::forbidden(&path.child("claims"), "claims may not be set for Resources at pod-level"));
     }
-    resources::requirements_named(pod_level, resource_name, path, errs);
+    resources::requirements_with_name_check(pod_level, resource_name, path, errs);
     covers_container_sums(spec, pod_level, path, errs);
     covers_container_limits(spec, pod_level, path, errs);
 }
@@ -26,7 +26,7 @@ fn resource_name(name: &str, path: &Path, errs: &mut ErrorList) {
     let before = errs.len();
     resources::resource_name(name, path, errs);
     if errs.len() == before && !is_pod_level(name) {
-        errs.push(Error::not_supported(path, name, &SUPPORTED));
+        errs.push(Error::not_supported(path, name, &POD_LEVEL_RESOURCES));
     }
 }
 
@@ -58,7 +58,7 @@ fn covers_container_limits(spec: &PodSpec, pod_level: &ResourceRequirements, pat
 }
 
 /// Validates a resize of pod-level resources. CPU and memory may be added and changed (KEP-5419).
-pub fn resized(new: &PodSpec, old: &PodSpec, spec: &Path, errs: &mut ErrorList) {
+pub fn check_resize(new: &PodSpec, old: &PodSpec, spec: &Path, errs: &mut ErrorList) {
     let path = spec.child("resources");
     pod_resources(new, &path, errs);
     let (now, before) =
@@ -133,7 +133,7 @@ mod tests {
         let containers = json!([{"name": "c", "image": "i"}]);
         let check = |old: Value, new: Value, expected: &str| {
             let mut errs = ErrorList::new();
-            resized(&spec(&new, &containers), &spec(&old, &containers), &Path::new("spec"), &mut errs);
+            check_resize(&spec(&new, &containers), &spec(&old, &containers), &Path::new("spec"), &mut errs);
             assert_eq!(said(&errs), expected, "{old} to {new}");
         };
         check(json!({"requests": {"cpu": "1"}}), json!({"requests": {"cpu": "2", "memory": "1Gi"}}), "");

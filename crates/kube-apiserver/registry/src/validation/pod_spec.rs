@@ -12,7 +12,7 @@ use super::{
 const RESTART_POLICIES: [&str; 3] = ["Always", "OnFailure", "Never"];
 const DNS_POLICIES: [&str; 4] = ["ClusterFirstWithHostNet", "ClusterFirst", "Default", "None"];
 const MAX_NAMESERVERS: usize = 3;
-const MAX_SEARCHES: usize = 32;
+const MAX_DNS_SEARCHES: usize = 32;
 const MAX_SEARCH_BYTES: usize = 2048;
 /// The Linux kernel's limit on the length of a hostname.
 const MAX_HOSTNAME_BYTES: usize = 64;
@@ -62,7 +62,7 @@ pub fn pod_spec(spec: &PodSpec, is_pod: bool, path: &Path, errs: &mut ErrorList)
     selector::labels(&spec.node_selector, &path.child("nodeSelector"), errs);
     host_namespaces(spec, path, errs);
     if let Some(a) = &spec.affinity {
-        affinity::affinity(a, &path.child("affinity"), errs);
+        affinity::validate_affinity(a, &path.child("affinity"), errs);
     }
     readiness_gates(&spec.readiness_gates, &path.child("readinessGates"), errs);
     scheduling::spread_constraints(&spec.topology_spread_constraints, &path.child("topologySpreadConstraints"), errs);
@@ -73,7 +73,7 @@ pub fn pod_spec(spec: &PodSpec, is_pod: bool, path: &Path, errs: &mut ErrorList)
     }
     scheduling::tolerations(&spec.tolerations, &path.child("tolerations"), errs);
     name_fields(spec, path, errs);
-    deadline(spec, path, errs);
+    active_deadline(spec, path, errs);
     host_aliases(&spec.host_aliases, &path.child("hostAliases"), errs);
     preemption(spec, path, errs);
     if spec.overhead.is_some() {
@@ -82,16 +82,16 @@ pub fn pod_spec(spec: &PodSpec, is_pod: bool, path: &Path, errs: &mut ErrorList)
     }
     pod_resources::pod_resources(spec, &path.child("resources"), errs);
     operating_system(spec, path, errs);
-    pod_os::fields(spec, path, errs);
+    pod_os::os_specific_fields(spec, path, errs);
 }
 
 fn containers(spec: &PodSpec, pod: &Pod<'_>, path: &Path, errs: &mut ErrorList) {
     let init = spec.init_containers.as_deref().unwrap_or_default();
-    container::containers(&spec.containers, pod, &path.child("containers"), errs);
+    container::validate_containers(&spec.containers, pod, &path.child("containers"), errs);
     container::init_containers(init, &spec.containers, pod, &path.child("initContainers"), errs);
     let others: Vec<_> = spec.containers.iter().chain(init).collect();
     let ephemeral = spec.ephemeral_containers.as_deref().unwrap_or_default();
-    container::ephemeral_containers(ephemeral, &others, pod, &path.child("ephemeralContainers"), errs);
+    container::validate_ephemeral_containers(ephemeral, &others, pod, &path.child("ephemeralContainers"), errs);
 }
 
 fn dns(spec: &PodSpec, path: &Path, errs: &mut ErrorList) {
@@ -127,8 +127,8 @@ fn dns_config(config: &PodDNSConfig, path: &Path, errs: &mut ErrorList) {
     }
     let searches = config.searches.as_deref().unwrap_or_default();
     let at = path.child("searches");
-    if searches.len() > MAX_SEARCHES {
-        let detail = format!("must not have more than {MAX_SEARCHES} search paths");
+    if searches.len() > MAX_DNS_SEARCHES {
+        let detail = format!("must not have more than {MAX_DNS_SEARCHES} search paths");
         errs.push(Error::invalid(&at, json(&searches), &detail));
     }
     if searches.join(" ").len() > MAX_SEARCH_BYTES {
@@ -203,7 +203,7 @@ fn hostname_override(spec: &PodSpec, path: &Path, errs: &mut ErrorList) {
     check_name(name, names::dns_subdomain, path, errs);
 }
 
-fn deadline(spec: &PodSpec, path: &Path, errs: &mut ErrorList) {
+fn active_deadline(spec: &PodSpec, path: &Path, errs: &mut ErrorList) {
     if let Some(seconds) = spec.active_deadline_seconds
         && !(1..=i64::from(i32::MAX)).contains(&seconds)
     {

@@ -7,7 +7,7 @@ use k8s_openapi::api::core::v1::{PodSpec, PodStatus};
 use super::shown::{self, Show};
 use super::{Error, ErrorList, Path, check_name, items, names, repeated, required_name, security, text};
 
-pub fn fields(now: &PodStatus, path: &Path, errs: &mut ErrorList) {
+pub fn status_fields(now: &PodStatus, path: &Path, errs: &mut ErrorList) {
     addresses(&now.pod_ips, |of| &of.ip, &path.child("podIPs"), errs);
     if let Some(first) = now.host_ips.iter().flatten().next().filter(|first| first.ip != text(&now.host_ip)) {
         errs.push(Error::invalid(&path.child("hostIPs[0].ip"), first.ip.as_str(), "must be equal to `hostIP`"));
@@ -18,7 +18,7 @@ pub fn fields(now: &PodStatus, path: &Path, errs: &mut ErrorList) {
         check_name(&of.type_, names::qualified_name, &path.child("Type"), errs);
         observed_generation(of.observed_generation, &path, errs);
     }
-    users(now, path, errs);
+    container_users(now, path, errs);
     if let Some(claim) = &now.extended_resource_claim_status {
         let path = path.child("extendedResourceClaimStatus");
         if claim.request_mappings.is_empty() {
@@ -29,7 +29,7 @@ pub fn fields(now: &PodStatus, path: &Path, errs: &mut ErrorList) {
 }
 
 /// The mappings of the extended resource claim may name only resources that containers request.
-pub fn mappings(now: &PodStatus, spec: &PodSpec, path: &Path, errs: &mut ErrorList) {
+pub fn extended_resource_mappings(now: &PodStatus, spec: &PodSpec, path: &Path, errs: &mut ErrorList) {
     const CONTAINER: &str = "must match the name of an entry in spec.initContainers.name or spec.containers.name";
     const RESOURCE: &str = "must match the extended resource name of an entry in \
         spec.initContainers.resources.requests or spec.containers.resources.requests";
@@ -58,7 +58,7 @@ fn addresses<T: Show>(list: &Option<Vec<T>>, ip: fn(&T) -> &String, path: &Path,
     }
 }
 
-fn users(now: &PodStatus, path: &Path, errs: &mut ErrorList) {
+fn container_users(now: &PodStatus, path: &Path, errs: &mut ErrorList) {
     let lists = [
         (&now.container_statuses, "containerStatuses"),
         (&now.init_container_statuses, "initContainerStatuses"),
@@ -71,10 +71,10 @@ fn users(now: &PodStatus, path: &Path, errs: &mut ErrorList) {
             let is_invalid = |id: i64| u32::try_from(id).is_err();
             let at = |name: &str| path.child(field).index(i).child("user.linux").child(name);
             for (id, name) in [(user.uid, "uid"), (user.gid, "gid")].into_iter().filter(|(id, _)| is_invalid(*id)) {
-                security::id(Some(id), &at(name), errs);
+                security::user_or_group_id(Some(id), &at(name), errs);
             }
             for (nth, id) in user.supplemental_groups.iter().flatten().enumerate().filter(|(_, id)| is_invalid(**id)) {
-                security::id(Some(*id), &at("supplementalGroups").index(nth), errs);
+                security::user_or_group_id(Some(*id), &at("supplementalGroups").index(nth), errs);
             }
         }
     }

@@ -19,15 +19,15 @@ pub fn pod_update(new: &Pod, old: &Pod, path: &Path, errs: &mut ErrorList) {
     if !same_containers(new, old, path, errs) {
         return;
     }
-    deadline(new, old, &path.child("activeDeadlineSeconds"), errs);
+    active_deadline(new, old, &path.child("activeDeadlineSeconds"), errs);
     tolerations(new, old, &path.child("tolerations"), errs);
-    gates(new, old, &path.child("schedulingGates"), errs);
+    scheduling_gates(new, old, &path.child("schedulingGates"), errs);
     if is_gated(old) {
         node_selection_only_narrows(new, old, path, errs);
     }
-    let rest = masked(new, old);
+    let rest = without_allowed_changes(new, old);
     if rest != *old {
-        errs.push(shown::changed(path, MUTABLE_FIELDS_ONLY, &rest, old));
+        errs.push(shown::forbidden_with_diff(path, MUTABLE_FIELDS_ONLY, &rest, old));
     }
 }
 
@@ -46,7 +46,7 @@ fn same_containers(new: &PodSpec, old: &PodSpec, path: &Path, errs: &mut ErrorLi
     true
 }
 
-fn deadline(new: &PodSpec, old: &PodSpec, path: &Path, errs: &mut ErrorList) {
+fn active_deadline(new: &PodSpec, old: &PodSpec, path: &Path, errs: &mut ErrorList) {
     match (new.active_deadline_seconds, old.active_deadline_seconds) {
         (Some(new), _) if !(0..=i64::from(i32::MAX)).contains(&new) => {
             errs.push(Error::invalid(path, new, "must be between 0 and 2147483647, inclusive"));
@@ -66,18 +66,18 @@ fn deadline(new: &PodSpec, old: &PodSpec, path: &Path, errs: &mut ErrorList) {
 }
 
 fn tolerations(new: &PodSpec, old: &PodSpec, path: &Path, errs: &mut ErrorList) {
-    fn fixed(t: &Toleration) -> [&str; 4] {
+    fn immutable_toleration_fields(t: &Toleration) -> [&str; 4] {
         [&t.key, &t.operator, &t.value, &t.effect].map(text)
     }
-    let kept: BTreeSet<_> = new.tolerations.iter().flatten().map(fixed).collect();
-    if !old.tolerations.iter().flatten().all(|t| kept.contains(&fixed(t))) {
+    let kept: BTreeSet<_> = new.tolerations.iter().flatten().map(immutable_toleration_fields).collect();
+    if !old.tolerations.iter().flatten().all(|t| kept.contains(&immutable_toleration_fields(t))) {
         let detail = "existing toleration can not be modified except its tolerationSeconds";
         errs.push(Error::forbidden(path, detail));
     }
 }
 
 /// Scheduling gates may only be removed.
-fn gates(new: &PodSpec, old: &PodSpec, path: &Path, errs: &mut ErrorList) {
+fn scheduling_gates(new: &PodSpec, old: &PodSpec, path: &Path, errs: &mut ErrorList) {
     let was: BTreeSet<_> = old.scheduling_gates.iter().flatten().map(|gate| &gate.name).collect();
     for (i, gate) in new.scheduling_gates.iter().flatten().enumerate() {
         if !was.contains(&gate.name) {
@@ -88,7 +88,7 @@ fn gates(new: &PodSpec, old: &PodSpec, path: &Path, errs: &mut ErrorList) {
 }
 
 /// Returns the new spec with the allowed changes undone. Any remaining difference is forbidden.
-fn masked(new: &PodSpec, old: &PodSpec) -> PodSpec {
+fn without_allowed_changes(new: &PodSpec, old: &PodSpec) -> PodSpec {
     let mut spec = new.clone();
     restore_notation(&mut spec, old);
     let images = |new: &mut [Container], old: &[Container]| {
@@ -130,7 +130,7 @@ pub(crate) fn restore_notation(new: &mut PodSpec, old: &PodSpec) {
         if let (Some(now), Some(was)) = (&mut new.ephemeral, &old.ephemeral)
             && let (Some(now), Some(was)) = (&mut now.volume_claim_template, &was.volume_claim_template)
         {
-            crate::defaults::volume::data_sources_as_before(&mut now.spec, &was.spec);
+            crate::defaults::volume::keep_both_data_sources(&mut now.spec, &was.spec);
         }
     }
 }
@@ -154,7 +154,7 @@ fn node_selection_only_narrows(new: &PodSpec, old: &PodSpec, path: &Path, errs: 
         return errs.push(shown::invalid(&path, &now, detail));
     }
     for (i, (now, was)) in now.iter().zip(was).enumerate() {
-        if !narrows(now, was) {
+        if !term_only_narrows(now, was) {
             let detail = "only additions are allowed (no mutations or deletions)";
             errs.push(shown::invalid(&path.index(i), now, detail));
         }
@@ -168,11 +168,11 @@ fn required_terms(spec: &PodSpec) -> &[NodeSelectorTerm] {
 }
 
 /// An empty term matches no node, so anything added to it widens it.
-fn narrows(now: &NodeSelectorTerm, was: &NodeSelectorTerm) -> bool {
-    fn lists(term: &NodeSelectorTerm) -> [&[NodeSelectorRequirement]; 2] {
+fn term_only_narrows(now: &NodeSelectorTerm, was: &NodeSelectorTerm) -> bool {
+    fn requirement_lists(term: &NodeSelectorTerm) -> [&[NodeSelectorRequirement]; 2] {
         [&term.match_expressions, &term.match_fields].map(|list| list.as_deref().unwrap_or_default())
     }
-    let (now, was) = (lists(now), lists(was));
+    let (now, was) = (requirement_lists(now), requirement_lists(was));
     if was.iter().all(|list| list.is_empty()) {
         return now == was;
     }
@@ -201,16 +201,16 @@ pub fn status_update(new: &Pod, old: &Pod, errs: &mut ErrorList) {
     }
     let claims = old.spec.as_ref().and_then(|spec| spec.resource_claims.clone());
     pod_claims::statuses(&now.resource_claim_statuses, &claims, &path.child("resourceClaimStatuses"), errs);
-    old.spec.iter().for_each(|spec| restarts(now, before, spec, &path, errs));
-    pod_status::fields(now, &path, errs);
+    old.spec.iter().for_each(|spec| forbid_invalid_restarts(now, before, spec, &path, errs));
+    pod_status::status_fields(now, &path, errs);
     if let Some(spec) = &old.spec {
-        pod_status::mappings(now, spec, &path, errs);
+        pod_status::extended_resource_mappings(now, spec, &path, errs);
         super::resource_health::statuses_of_pod(now, spec, &path, errs);
     }
 }
 
 /// A container that has terminated and may not restart cannot be reported as running again.
-fn restarts(now: &PodStatus, before: &PodStatus, spec: &PodSpec, path: &Path, errs: &mut ErrorList) {
+fn forbid_invalid_restarts(now: &PodStatus, before: &PodStatus, spec: &PodSpec, path: &Path, errs: &mut ErrorList) {
     let mut check = |field: &str, now: &Option<Vec<ContainerStatus>>, before: &Option<Vec<ContainerStatus>>, specs| {
         let ended = permanently_terminated(before, spec, specs);
         for (path, now) in items(now, &path.child(field)).filter(|(_, now)| exit_code(now).is_none()) {
@@ -297,7 +297,7 @@ mod tests {
         let mut spec = PodSpec { containers, restart_policy: Some("OnFailure".to_owned()), ..Default::default() };
         spec.containers[49_999].restart_policy = Some("Never".to_owned());
         let mut errs = ErrorList::new();
-        restarts(&status(None), &before, &spec, &Path::new("status"), &mut errs);
+        forbid_invalid_restarts(&status(None), &before, &spec, &Path::new("status"), &mut errs);
         let expected =
             "status.containerStatuses[49999].state: Forbidden: may not be transitioned to non-terminated state";
         assert_eq!(errs.to_string(), expected);

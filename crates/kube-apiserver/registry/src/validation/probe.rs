@@ -38,13 +38,13 @@ impl<'a> Handler<'a> {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Role {
+pub enum ProbeKind {
     Liveness,
     Readiness,
     Startup,
 }
 
-pub fn probe(p: &Probe, role: Role, grace_seconds: i64, path: &Path, errs: &mut ErrorList) {
+pub fn probe(p: &Probe, role: ProbeKind, grace_seconds: i64, path: &Path, errs: &mut ErrorList) {
     handler(&Handler::of_probe(p), grace_seconds, path, errs);
     maybe_non_negative(p.initial_delay_seconds, &path.child("initialDelaySeconds"), errs);
     maybe_non_negative(p.timeout_seconds, &path.child("timeoutSeconds"), errs);
@@ -56,12 +56,12 @@ pub fn probe(p: &Probe, role: Role, grace_seconds: i64, path: &Path, errs: &mut 
         if seconds <= 0 {
             errs.push(Error::invalid(&path, seconds, "must be greater than 0"));
         }
-        if role == Role::Readiness {
+        if role == ProbeKind::Readiness {
             errs.push(Error::invalid(&path, seconds, "must not be set for readinessProbes"));
         }
     }
     let successes = p.success_threshold.unwrap_or(1);
-    if role != Role::Readiness && successes != 1 {
+    if role != ProbeKind::Readiness && successes != 1 {
         errs.push(Error::invalid(&path.child("successThreshold"), successes, "must be 1"));
     }
 }

@@ -81,7 +81,7 @@ fn subject(s: &Subject, namespaced: bool, path: &Path, errs: &mut ErrorList) {
     }
 }
 
-pub(crate) fn same_ref(new: &RoleRef, old: &RoleRef, errs: &mut ErrorList) {
+pub(crate) fn immutable_role_ref(new: &RoleRef, old: &RoleRef, errs: &mut ErrorList) {
     if new != old {
         errs.push(shown::invalid(&Path::new("roleRef"), new, "cannot change roleRef"));
     }

@@ -6,8 +6,8 @@ use k8s_openapi::api::core::v1::{Container, PodSpec, PodStatus, ResourceStatus};
 
 use super::{Error, ErrorList, Path, items, repeated, supported, text};
 
-const FIELD: &str = "allocatedResourcesStatus";
-const HEALTHS: [&str; 3] = ["Healthy", "Unhealthy", "Unknown"];
+const STATUS_FIELD: &str = "allocatedResourcesStatus";
+const HEALTH_VALUES: [&str; 3] = ["Healthy", "Unhealthy", "Unknown"];
 const MAX_MESSAGE_BYTES: usize = 1024;
 
 /// The ResourceClaims that a container uses, as pairs of claim name and request name.
@@ -24,9 +24,9 @@ pub fn statuses_of_pod(now: &PodStatus, spec: &PodSpec, path: &Path, errs: &mut 
             let Some(reports) = &status.allocated_resources_status else { continue };
             let container = containers.get(&status.name);
             for (i, report) in reports.iter().enumerate() {
-                let path = path.child(FIELD).index(i);
+                let path = path.child(STATUS_FIELD).index(i);
                 if let Some((container, claims)) = container {
-                    name(&report.name, container, claims, &path.child("name"), errs);
+                    check_resource_name(&report.name, container, claims, &path.child("name"), errs);
                 }
                 devices(report, &path.child("resources"), errs);
             }
@@ -34,7 +34,7 @@ pub fn statuses_of_pod(now: &PodStatus, spec: &PodSpec, path: &Path, errs: &mut 
     }
     for (path, status) in items(&now.ephemeral_container_statuses, &path.child("ephemeralContainerStatuses")) {
         if status.allocated_resources_status.as_ref().is_some_and(|reports| !reports.is_empty()) {
-            errs.push(Error::forbidden(&path.child(FIELD), "must not be specified in container status"));
+            errs.push(Error::forbidden(&path.child(STATUS_FIELD), "must not be specified in container status"));
         }
     }
 }
@@ -45,7 +45,7 @@ fn claims(container: &Container) -> Claims<'_> {
 }
 
 /// Health may be reported only for resources that the container requests.
-fn name(name: &str, container: &Container, claims: &Claims<'_>, path: &Path, errs: &mut ErrorList) {
+fn check_resource_name(name: &str, container: &Container, claims: &Claims<'_>, path: &Path, errs: &mut ErrorList) {
     let requirements = container.resources.as_ref();
     let Some(claim) = name.strip_prefix("claim:") else {
         if !requirements
@@ -66,7 +66,7 @@ fn name(name: &str, container: &Container, claims: &Claims<'_>, path: &Path, err
 
 fn devices(report: &ResourceStatus, path: &Path, errs: &mut ErrorList) {
     for (path, device) in items(&report.resources, path) {
-        supported(text(&device.health), &HEALTHS, &path.child("health"), errs);
+        supported(text(&device.health), &HEALTH_VALUES, &path.child("health"), errs);
         if text(&device.message).len() > MAX_MESSAGE_BYTES {
             errs.push(Error::too_long(&path.child("message"), MAX_MESSAGE_BYTES));
         }

@@ -127,10 +127,10 @@ pub(crate) fn quantity(name: &str, quantity: &Quantity, path: &Path, errs: &mut 
 }
 
 pub fn requirements(r: &ResourceRequirements, path: &Path, errs: &mut ErrorList) {
-    requirements_named(r, container_resource_name, path, errs);
+    requirements_with_name_check(r, container_resource_name, path, errs);
 }
 
-pub(crate) fn requirements_named(
+pub(crate) fn requirements_with_name_check(
     r: &ResourceRequirements,
     check_name: impl Fn(&str, &Path, &mut ErrorList),
     path: &Path,

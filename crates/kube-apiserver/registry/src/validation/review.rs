@@ -9,7 +9,7 @@ use super::{Error, ErrorList, Path, metadata, required, selector};
 pub fn access_review(review: &Value, errs: &mut ErrorList) {
     for field in ["fieldSelector", "labelSelector"] {
         if let Some(given) = review["spec"]["resourceAttributes"].get(field) {
-            selection(given, field, errs);
+            selector_attributes(given, field, errs);
         }
     }
     let is_local = review["kind"] == "LocalSubjectAccessReview";
@@ -32,7 +32,7 @@ pub fn ignored_selectors(review: &Value) -> Option<String> {
     ["fieldSelector", "labelSelector"].into_iter().filter_map(message).reduce(|a, b| format!("{a}; {b}"))
 }
 
-fn selection(given: &Value, field: &str, errs: &mut ErrorList) {
+fn selector_attributes(given: &Value, field: &str, errs: &mut ErrorList) {
     let path = Path::new("spec.resourceAttributes").child(field);
     let list = Vec::<LabelSelectorRequirement>::deserialize(&given["requirements"]).unwrap_or_default();
     match given["rawSelector"].as_str() {

@@ -86,7 +86,7 @@ fn spread_constraint(c: &TopologySpreadConstraint, path: &Path, errs: &mut Error
     absent_or_one_of(&c.node_affinity_policy, &["Honor", "Ignore"], &path.child("nodeAffinityPolicy"), errs);
     absent_or_one_of(&c.node_taints_policy, &["Honor", "Ignore"], &path.child("nodeTaintsPolicy"), errs);
     super::affinity::label_keys(&c.match_label_keys, c.label_selector.is_some(), &path.child("matchLabelKeys"), errs);
-    super::affinity::keys_not_in_selector(&c.match_label_keys, &c.label_selector, path, errs);
+    super::affinity::forbid_keys_in_selector(&c.match_label_keys, &c.label_selector, path, errs);
     if let Some(s) = &c.label_selector {
         selector::label_selector(s, &path.child("labelSelector"), errs);
     }

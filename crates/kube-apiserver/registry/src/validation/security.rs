@@ -27,8 +27,8 @@ pub(super) fn contexts<'a>(spec: &'a PodSpec, spec_path: &Path) -> Vec<(&'a str,
 }
 
 pub fn container(c: &SecurityContext, host_users: bool, path: &Path, errs: &mut ErrorList) {
-    id(c.run_as_user, &path.child("runAsUser"), errs);
-    id(c.run_as_group, &path.child("runAsGroup"), errs);
+    user_or_group_id(c.run_as_user, &path.child("runAsUser"), errs);
+    user_or_group_id(c.run_as_group, &path.child("runAsGroup"), errs);
     proc_mount(c, host_users, &path.child("procMount"), errs);
     seccomp(&c.seccomp_profile, &path.child("seccompProfile"), errs);
     app_armor(&c.app_armor_profile, &path.child("appArmorProfile"), errs);
@@ -37,14 +37,14 @@ pub fn container(c: &SecurityContext, host_users: bool, path: &Path, errs: &mut 
             let detail = "cannot set `allowPrivilegeEscalation` to false and `privileged` to true";
             errs.push(shown::invalid(path, c, detail));
         }
-        if adds(&c.capabilities, "CAP_SYS_ADMIN") {
+        if adds_capability(&c.capabilities, "CAP_SYS_ADMIN") {
             let detail = "cannot set `allowPrivilegeEscalation` to false and `capabilities.Add` CAP_SYS_ADMIN";
             errs.push(shown::invalid(path, c, detail));
         }
     }
 }
 
-fn adds(capabilities: &Option<Capabilities>, name: &str) -> bool {
+fn adds_capability(capabilities: &Option<Capabilities>, name: &str) -> bool {
     capabilities.iter().flat_map(|c| c.add.iter().flatten()).any(|c| c == name)
 }
 
@@ -56,7 +56,7 @@ fn proc_mount(c: &SecurityContext, host_users: bool, path: &Path, errs: &mut Err
     }
 }
 
-pub(super) fn id(id: Option<i64>, path: &Path, errs: &mut ErrorList) {
+pub(super) fn user_or_group_id(id: Option<i64>, path: &Path, errs: &mut ErrorList) {
     if let Some(id) = id
         && !(0..=i64::from(i32::MAX)).contains(&id)
     {
@@ -106,11 +106,11 @@ fn profile_type(kind: &str, field: &str, path: &Path, errs: &mut ErrorList) {
 
 /// Validates the pod's security context, also against its use of host namespaces.
 pub fn pod(c: &PodSecurityContext, spec: &PodSpec, path: &Path, errs: &mut ErrorList) {
-    id(c.fs_group, &path.child("fsGroup"), errs);
-    id(c.run_as_user, &path.child("runAsUser"), errs);
-    id(c.run_as_group, &path.child("runAsGroup"), errs);
+    user_or_group_id(c.fs_group, &path.child("fsGroup"), errs);
+    user_or_group_id(c.run_as_user, &path.child("runAsUser"), errs);
+    user_or_group_id(c.run_as_group, &path.child("runAsGroup"), errs);
     for (path, group) in items(&c.supplemental_groups, &path.child("supplementalGroups")) {
-        id(Some(*group), &path, errs);
+        user_or_group_id(Some(*group), &path, errs);
     }
     absent_or_one_of(
         &c.fs_group_change_policy,

@@ -16,7 +16,7 @@ use crate::strategy::zero_values;
 /// Larger values are shown as they were sent, because adding the unset fields makes a value many times longer.
 const MAX_BYTES: usize = 32 << 10;
 
-static NAMES: LazyLock<HashMap<&str, &str>> = LazyLock::new(|| {
+static GO_FIELD_NAMES: LazyLock<HashMap<&str, &str>> = LazyLock::new(|| {
     let lines = include_str!("../../data/shown.txt").lines().filter(|line| !line.starts_with('#'));
     lines.filter_map(|line| line.split_once(' ')).collect()
 });
@@ -27,42 +27,47 @@ pub trait Show: Serialize + JsonSchema {}
 impl<T: Serialize + JsonSchema> Show for T {}
 
 pub fn invalid(path: &Path, value: &impl Show, detail: &str) -> Error {
-    Error::invalid_shown(path, &text(value), detail)
+    Error::invalid_json(path, &text(value), detail)
 }
 
 pub fn duplicate(path: &Path, value: &impl Show, detail: &str) -> Error {
-    Error::shown(Kind::Duplicate, path, &text(value), detail)
+    Error::with_json_value(Kind::Duplicate, path, &text(value), detail)
 }
 
 pub fn not_supported(path: &Path, value: &impl Show, supported: &[&str]) -> Error {
-    Error::shown(Kind::NotSupported, path, &text(value), &format!("supported values: \"{}\"", supported.join("\", \"")))
+    Error::with_json_value(
+        Kind::NotSupported,
+        path,
+        &text(value),
+        &format!("supported values: \"{}\"", supported.join("\", \"")),
+    )
 }
 
-pub fn changed<T: Show>(path: &Path, why: &str, new: &T, old: &T) -> Error {
-    Error::forbidden(path, &format!("{why}\n{}", diff::unified(&indented(old), &indented(new))))
+pub fn forbidden_with_diff<T: Show>(path: &Path, why: &str, new: &T, old: &T) -> Error {
+    Error::forbidden(path, &format!("{why}\n{}", diff::unified(&indented_json(old), &indented_json(new))))
 }
 
 fn text(value: &impl Show) -> String {
-    serde_json::to_string(&Shown::of(value)).unwrap_or_default()
+    serde_json::to_string(&OrderedJson::of(value)).unwrap_or_default()
 }
 
-fn indented(value: &impl Show) -> String {
+fn indented_json(value: &impl Show) -> String {
     let formatter = serde_json::ser::PrettyFormatter::with_indent(b" ");
     let mut out = serde_json::Serializer::with_formatter(Vec::new(), formatter);
-    Shown::of(value).serialize(&mut out).expect("keys are strings, and memory takes every write");
+    OrderedJson::of(value).serialize(&mut out).expect("keys are strings, and memory takes every write");
     String::from_utf8(out.into_inner()).unwrap_or_default()
 }
 
-enum Shown {
+enum OrderedJson {
     Plain(Value),
-    List(Vec<Shown>),
-    Fields(Vec<(String, Shown)>),
+    List(Vec<OrderedJson>),
+    Fields(Vec<(String, OrderedJson)>),
 }
 
 /// A JSON object and its schema.
-type Holder<'a> = (&'a Value, &'a Definition);
+type TypedObject<'a> = (&'a Value, &'a Definition);
 
-impl Shown {
+impl OrderedJson {
     fn of<T: Show>(value: &T) -> Self {
         let (value, name) = (json(value), T::schema_name());
         // The schema name of an option or a list ends with that of its item.
@@ -73,17 +78,19 @@ impl Shown {
         Self::new(&value, definition.map(AsRef::as_ref), None)
     }
 
-    fn new(value: &Value, of: Option<&Definition>, outer: Option<Holder<'_>>) -> Self {
+    fn new(value: &Value, of: Option<&Definition>, outer: Option<TypedObject<'_>>) -> Self {
         match (value, of) {
             (Value::Array(items), _) if items.is_empty() => Self::Plain(Value::Null),
             (Value::Array(items), _) => Self::List(items.iter().map(|item| Self::new(item, of, None)).collect()),
-            (Value::Object(_), Some(of)) if !fields(of).is_empty() => Self::Fields(members((value, of), outer)),
+            (Value::Object(_), Some(of)) if !schema_fields(of).is_empty() => {
+                Self::Fields(go_members((value, of), outer))
+            }
             _ => Self::Plain(value.clone()),
         }
     }
 }
 
-impl Serialize for Shown {
+impl Serialize for OrderedJson {
     fn serialize<S: Serializer>(&self, out: S) -> Result<S::Ok, S::Error> {
         match self {
             Self::Plain(value) => value.serialize(out),
@@ -93,35 +100,35 @@ impl Serialize for Shown {
     }
 }
 
-fn fields(of: &Definition) -> &[Field] {
+fn schema_fields(of: &Definition) -> &[Field] {
     of.node().object().map_or(&[], |object| &object.fields)
 }
 
-fn names(of: &Definition) -> Vec<String> {
-    match NAMES.get(of.short_name()) {
+fn go_field_names(of: &Definition) -> Vec<String> {
+    match GO_FIELD_NAMES.get(of.short_name()) {
         Some(listed) => listed.split(' ').map(str::to_owned).collect(),
-        None => fields(of).iter().map(|field| field.name[..1].to_uppercase() + &field.name[1..]).collect(),
+        None => schema_fields(of).iter().map(|field| field.name[..1].to_uppercase() + &field.name[1..]).collect(),
     }
 }
 
 /// Lists the fields under their Go names. Some come from `outer`: a pod's `hostNetwork` is in its security context.
-fn members(own: Holder<'_>, outer: Option<Holder<'_>>) -> Vec<(String, Shown)> {
+fn go_members(own: TypedObject<'_>, outer: Option<TypedObject<'_>>) -> Vec<(String, OrderedJson)> {
     let mut found = Vec::new();
-    for entry in names(own.1) {
+    for entry in go_field_names(own.1) {
         let (name, key) = entry.split_once('=').unwrap_or((&entry, &entry));
-        let Some((field, value)) = member(own, key).or_else(|| member(outer?, key)) else { continue };
+        let Some((field, value)) = find_member(own, key).or_else(|| find_member(outer?, key)) else { continue };
         let is_map = matches!(field.node.shape, schema::Shape::Map(_));
         let of = field.node.element().unwrap_or(&field.node).definition().filter(|_| !is_map);
-        match Shown::new(&value, of.map(AsRef::as_ref), Some(own)) {
-            Shown::Fields(inner) if name.is_empty() => found.extend(inner),
-            _ if !name.starts_with(char::is_uppercase) && (value.is_null() || field.omits(&value)) => {}
+        match OrderedJson::new(&value, of.map(AsRef::as_ref), Some(own)) {
+            OrderedJson::Fields(inner) if name.is_empty() => found.extend(inner),
+            _ if !name.starts_with(char::is_uppercase) && (value.is_null() || field.is_omitted_by_go(&value)) => {}
             shown => found.push((name.to_owned(), shown)),
         }
     }
     found
 }
 
-fn member<'a>((object, of): Holder<'a>, key: &str) -> Option<(&'a Field, Value)> {
-    let field = fields(of).iter().find(|field| field.name.eq_ignore_ascii_case(key))?;
+fn find_member<'a>((object, of): TypedObject<'a>, key: &str) -> Option<(&'a Field, Value)> {
+    let field = schema_fields(of).iter().find(|field| field.name.eq_ignore_ascii_case(key))?;
     Some((field, object.get(&*field.name).cloned().unwrap_or_else(|| zero_values::zero(field))))
 }

@@ -14,9 +14,9 @@ pub fn template(t: &PodTemplateSpec, path: &Path, errs: &mut ErrorList) {
     let empty = PodSpec::default();
     let spec = t.spec.as_ref().unwrap_or(&empty);
     pod_annotations::annotations(&metadata.annotations, spec, &path.child("annotations"), errs);
-    pod_annotations::mirror(&metadata.annotations, spec, &path.child("annotations"), errs);
+    pod_annotations::check_mirror_pod(&metadata.annotations, spec, &path.child("annotations"), errs);
     pod_spec::pod_spec(spec, false, &path.child("spec"), errs);
-    pod_annotations::same_profiles(&metadata.annotations, spec, &path.child("spec"), errs);
+    pod_annotations::check_profiles_match(&metadata.annotations, spec, &path.child("spec"), errs);
     if spec.ephemeral_containers.as_ref().is_some_and(|e| !e.is_empty()) {
         let detail = "ephemeral containers not allowed in pod template";
         errs.push(Error::forbidden(&path.child("spec").child("ephemeralContainers"), detail));
@@ -34,7 +34,7 @@ pub(crate) fn matches_selector(t: &PodTemplateSpec, selector: &LabelSelector, pa
 }
 
 /// The pods of a long-running workload must have `restartPolicy: Always` and no deadline.
-pub fn long_running(t: &PodTemplateSpec, kind: &str, path: &Path, errs: &mut ErrorList) {
+pub fn check_long_running(t: &PodTemplateSpec, kind: &str, path: &Path, errs: &mut ErrorList) {
     let Some(spec) = &t.spec else { return };
     let policy = text(&spec.restart_policy);
     if policy != "Always" {
@@ -56,7 +56,7 @@ pub fn workload(s: &LabelSelector, t: &PodTemplateSpec, kind: &str, errs: &mut E
         (None, "daemonset") => {}
         (None, _) => errs.push(Error::required(&path, "")),
         _ if selector::is_empty(s) => {
-            return errs.push(Error::invalid_shown(&path, "{}", &format!("empty selector is invalid for {kind}")));
+            return errs.push(Error::invalid_json(&path, "{}", &format!("empty selector is invalid for {kind}")));
         }
         (_, "deployment") if malformed => errs.push(shown::invalid(&path, s, "invalid label selector")),
         (_, "statefulset") if malformed => errs.push(shown::invalid(&path, s, "")),
@@ -67,7 +67,7 @@ pub fn workload(s: &LabelSelector, t: &PodTemplateSpec, kind: &str, errs: &mut E
     }
 }
 
-pub(crate) fn same_selector(new: &LabelSelector, old: &LabelSelector, errs: &mut ErrorList) {
+pub(crate) fn immutable_selector(new: &LabelSelector, old: &LabelSelector, errs: &mut ErrorList) {
     immutable(&unless_omitted(new), &unless_omitted(old), &spec().child("selector"), errs);
 }
 

@@ -13,7 +13,7 @@ use super::{
     Error, ErrorList, Path, certificate, env, forbid_set, items, json, maybe_name, maybe_one_of, names, push_invalid,
     required, required_name, resources, selector, text, volume_driver,
 };
-use crate::defaults::volume::sources;
+use crate::defaults::volume::source_names;
 
 const HOST_PATH_TYPES: [&str; 8] =
     ["", "BlockDevice", "CharDevice", "Directory", "DirectoryOrCreate", "File", "FileOrCreate", "Socket"];
@@ -82,7 +82,7 @@ pub(crate) fn forbid_token_volumes(list: &Option<Vec<Volume>>, path: &Path, errs
 }
 
 fn source(v: &Volume, is_pod: bool, path: &Path, errs: &mut ErrorList) {
-    let sources = sources(v);
+    let sources = source_names(v);
     if sources.is_empty() {
         errs.push(Error::required(path, "must specify a volume type"));
     }
@@ -94,7 +94,7 @@ fn source(v: &Volume, is_pod: bool, path: &Path, errs: &mut ErrorList) {
     match sources.first().copied() {
         Some("emptyDir") => empty_dir(v, &path.child("emptyDir"), errs),
         Some("hostPath") => v.host_path.iter().for_each(|h| host_path(h, &path.child("hostPath"), errs)),
-        Some("secret" | "configMap" | "downwardAPI" | "projected") => files(v, path, errs),
+        Some("secret" | "configMap" | "downwardAPI" | "projected") => file_sources(v, path, errs),
         Some("persistentVolumeClaim") => {
             let name = v.persistent_volume_claim.as_ref().map_or("", |c| c.claim_name.as_str());
             required(name, &path.child("persistentVolumeClaim").child("claimName"), errs);
@@ -181,20 +181,20 @@ fn image(v: &Volume, is_pod: bool, path: &Path, errs: &mut ErrorList) {
 }
 
 /// Validates the volume sources that project files.
-fn files(v: &Volume, path: &Path, errs: &mut ErrorList) {
+fn file_sources(v: &Volume, path: &Path, errs: &mut ErrorList) {
     if let Some(secret) = &v.secret {
         let path = path.child("secret");
         required(text(&secret.secret_name), &path.child("secretName"), errs);
-        mode(secret.default_mode, &path.child("defaultMode"), errs);
+        file_mode(secret.default_mode, &path.child("defaultMode"), errs);
         key_items(&secret.items, &path.child("items"), errs);
     } else if let Some(config_map) = &v.config_map {
         let path = path.child("configMap");
         required(&config_map.name, &path.child("name"), errs);
-        mode(config_map.default_mode, &path.child("defaultMode"), errs);
+        file_mode(config_map.default_mode, &path.child("defaultMode"), errs);
         key_items(&config_map.items, &path.child("items"), errs);
     } else if let Some(downward) = &v.downward_api {
         let path = path.child("downwardAPI");
-        mode(downward.default_mode, &path.child("defaultMode"), errs);
+        file_mode(downward.default_mode, &path.child("defaultMode"), errs);
         for (_, item) in items(&downward.items, &path) {
             downward_file(item, &path, errs);
         }
@@ -203,7 +203,7 @@ fn files(v: &Volume, path: &Path, errs: &mut ErrorList) {
     }
 }
 
-fn mode(mode: Option<i32>, path: &Path, errs: &mut ErrorList) {
+fn file_mode(mode: Option<i32>, path: &Path, errs: &mut ErrorList) {
     if let Some(mode) = mode
         && !(0..=0o777).contains(&mode)
     {
@@ -215,7 +215,7 @@ fn key_items(list: &Option<Vec<KeyToPath>>, path: &Path, errs: &mut ErrorList) {
     for (path, item) in items(list, path) {
         required(&item.key, &path.child("key"), errs);
         local_path(&item.path, &path.child("path"), errs);
-        mode(item.mode, &path.child("mode"), errs);
+        file_mode(item.mode, &path.child("mode"), errs);
     }
 }
 
@@ -247,25 +247,25 @@ fn downward_file(item: &DownwardAPIVolumeFile, path: &Path, errs: &mut ErrorList
         (None, Some(resource)) => env::resource_field_ref(resource, true, &path.child("resourceFieldRef"), errs),
         (None, None) => errs.push(Error::required(path, "one of fieldRef and resourceFieldRef is required")),
     }
-    mode(item.mode, &path.child("mode"), errs);
+    file_mode(item.mode, &path.child("mode"), errs);
 }
 
 fn projected(p: &ProjectedVolumeSource, path: &Path, errs: &mut ErrorList) {
-    mode(p.default_mode, &path.child("defaultMode"), errs);
+    file_mode(p.default_mode, &path.child("defaultMode"), errs);
     let mut taken = BTreeSet::new();
     for (at, source) in items(&p.sources, &path.child("sources")) {
         projection(source, &at, errs);
         source.service_account_token.iter().for_each(|token| local_path(&token.path, &path.child("path"), errs));
         let name = source.secret.as_ref().map(|of| &of.name).or(source.config_map.as_ref().map(|of| &of.name));
         let duplicates: Vec<_> =
-            paths(source).into_iter().filter(|target| !target.is_empty() && !taken.insert(*target)).collect();
+            projected_paths(source).into_iter().filter(|target| !target.is_empty() && !taken.insert(*target)).collect();
         if let Some(target) = duplicates.first() {
             errs.push(Error::invalid(path, name.map_or(*target, String::as_str), "conflicting duplicate paths"));
         }
     }
 }
 
-fn paths(p: &VolumeProjection) -> Vec<&str> {
+fn projected_paths(p: &VolumeProjection) -> Vec<&str> {
     let mut all: Vec<&str> = Vec::new();
     let items =
         [p.secret.as_ref().and_then(|s| s.items.as_ref()), p.config_map.as_ref().and_then(|c| c.items.as_ref())];
@@ -299,20 +299,20 @@ fn projection(p: &VolumeProjection, path: &Path, errs: &mut ErrorList) {
     for item in p.downward_api.iter().flat_map(|d| d.items.iter().flatten()) {
         downward_file(item, &path.child("downwardAPI"), errs);
     }
-    token(p, &path.child("serviceAccountToken"), errs);
+    token_projection(p, &path.child("serviceAccountToken"), errs);
     if let Some(source) = &p.cluster_trust_bundle {
         let path = path.child("clusterTrustBundle");
-        certificate::bundle_source(source, &path, errs);
+        certificate::validate_bundle_source(source, &path, errs);
         local_path(&source.path, &path.child("path"), errs);
     }
     if let Some(source) = &p.pod_certificate {
         let path = path.child("podCertificate");
-        certificate::certificate_source(source, &path, errs);
+        certificate::validate_certificate_source(source, &path, errs);
         certificate::source_paths(source).for_each(|(field, target)| local_path(target, &path.child(field), errs));
     }
 }
 
-fn token(p: &VolumeProjection, path: &Path, errs: &mut ErrorList) {
+fn token_projection(p: &VolumeProjection, path: &Path, errs: &mut ErrorList) {
     let Some(token) = &p.service_account_token else { return };
     let seconds = token.expiration_seconds.unwrap_or(0);
     let at = path.child("expirationSeconds");

@@ -50,9 +50,9 @@ fn data_sources(s: &PersistentVolumeClaimSpec, path: &Path, errs: &mut ErrorList
     let namespace = s.data_source_ref.as_ref().map_or("", |of| text(&of.namespace));
     maybe_name(namespace, names::dns_label, &path.child("dataSourceRef.namespace"), errs);
     if old.is_some() && !namespace.is_empty() {
-        errs.push(Error::invalid_shown(path, "{}", "may not be specified when dataSourceRef.namespace is specified"));
+        errs.push(Error::invalid_json(path, "{}", "may not be specified when dataSourceRef.namespace is specified"));
     } else if old.is_some() && new.is_some() && old != new {
-        errs.push(Error::invalid_shown(path, "{}", "must match dataSourceRef"));
+        errs.push(Error::invalid_json(path, "{}", "must match dataSourceRef"));
     }
 }
 

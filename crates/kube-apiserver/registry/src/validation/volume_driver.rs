@@ -36,7 +36,7 @@ pub fn sources(parent: &Value, path: &Path, errs: &mut ErrorList) {
     for (kind, source) in parent.as_object().into_iter().flatten() {
         let path = path.child(if kind == "gcePersistentDisk" { "persistentDisk" } else { kind });
         let required_fields = REQUIRED_FIELDS.iter().filter(|(of, _)| of == kind).flat_map(|(_, fields)| *fields);
-        for field in required_fields.filter(|field| !has(source, field)) {
+        for field in required_fields.filter(|field| !has_field(source, field)) {
             errs.push(Error::required(&path.child(field), if *field == "registry" { HOST_PORT_PAIRS } else { "" }));
         }
         for (field, min) in [("lun", 0), ("partition", 1)] {
@@ -53,7 +53,7 @@ fn string_field<'a>(source: &'a Value, field: &str) -> &'a str {
     source[field].as_str().unwrap_or_default()
 }
 
-fn has(source: &Value, field: &str) -> bool {
+fn has_field(source: &Value, field: &str) -> bool {
     !string_field(source, field).is_empty() || source[field].get(0).is_some()
 }
 
@@ -69,7 +69,7 @@ fn driver_specific(kind: &str, source: &Value, path: &Path, errs: &mut ErrorList
         "flexVolume" => flex_options(source, &path.child("options"), errs),
         "flocker" => flocker(source, path, errs),
         "gitRepo" => volume_mount::relative_path(string_field(source, "directory"), &path.child("directory"), errs),
-        "glusterfs" => labels(source, &["endpointsNamespace"], path, errs),
+        "glusterfs" => check_dns_labels(source, &["endpointsNamespace"], path, errs),
         "iscsi" => iscsi(source, path, errs),
         "local" => volume_mount::no_backsteps(string_field(source, "path"), &path.child("path"), errs),
         "nfs" if !string_field(source, "path").starts_with('/') => {
@@ -77,7 +77,7 @@ fn driver_specific(kind: &str, source: &Value, path: &Path, errs: &mut ErrorList
         }
         "quobyte" => quobyte(source, path, errs),
         "storageos" => {
-            labels(source, &["volumeName", "volumeNamespace"], path, errs);
+            check_dns_labels(source, &["volumeName", "volumeNamespace"], path, errs);
             secret(source, "name", path, errs);
         }
         _ => {}
@@ -90,18 +90,18 @@ pub fn secret_namespaces(spec: &Value, path: &Path, errs: &mut ErrorList) {
 }
 
 fn secret(source: &Value, field: &str, path: &Path, errs: &mut ErrorList) {
-    if source["secretRef"].is_object() && !has(&source["secretRef"], field) {
+    if source["secretRef"].is_object() && !has_field(&source["secretRef"], field) {
         errs.push(Error::required(&path.child("secretRef").child(field), ""));
     }
 }
 
-fn labels(source: &Value, fields: &[&str], path: &Path, errs: &mut ErrorList) {
+fn check_dns_labels(source: &Value, fields: &[&str], path: &Path, errs: &mut ErrorList) {
     fields.iter().for_each(|field| maybe_name(string_field(source, field), names::dns_label, &path.child(field), errs));
 }
 
 fn flocker(source: &Value, path: &Path, errs: &mut ErrorList) {
     let name = string_field(source, "datasetName");
-    match (name.is_empty(), has(source, "datasetUUID")) {
+    match (name.is_empty(), has_field(source, "datasetUUID")) {
         (true, false) => errs.push(Error::required(path, "one of datasetName and datasetUUID is required")),
         (false, true) => {
             errs.push(Error::invalid(
@@ -146,7 +146,7 @@ fn flex_options(source: &Value, path: &Path, errs: &mut ErrorList) {
 
 fn fibre_channel(source: &Value, path: &Path, errs: &mut ErrorList) {
     let at = path.child("targetWWNs");
-    match (has(source, "targetWWNs"), has(source, "wwids")) {
+    match (has_field(source, "targetWWNs"), has_field(source, "wwids")) {
         (false, false) => errs.push(Error::required(&at, "must specify either targetWWNs or wwids, but not both")),
         (true, true) => {
             let detail = "targetWWNs and wwids can not be specified simultaneously";

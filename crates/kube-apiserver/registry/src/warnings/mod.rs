@@ -20,7 +20,7 @@ pub use volume::{claim, superseded};
 const MAX_PAIR_WARNINGS: usize = 16;
 /// Port warnings stop at this number, which is already more than a response can carry.
 const MAX_PORT_WARNINGS: usize = 256;
-const OLD_ANNOTATIONS: [(&str, &str); 2] = [
+const DEPRECATED_ANNOTATIONS: [(&str, &str); 2] = [
     (
         "scheduler.alpha.kubernetes.io/critical-pod",
         "non-functional in v1.16+; use the \"priorityClassName\" field instead",
@@ -34,7 +34,7 @@ pub fn is_new(of: &ObjectMeta) -> bool {
 }
 
 /// Warns about a name that is not a DNS label. `used_in` says where the name is used.
-pub fn host_name(of: &ObjectMeta, used_in: &str) -> Option<String> {
+pub fn dns_label_warning(of: &ObjectMeta, used_in: &str) -> Option<String> {
     const ADVICE: &str = "which can result in surprising behavior; a DNS label is recommended";
     let problems = names::dns_label(of.name.as_ref().filter(|_| is_new(of))?).join(" ");
     (!problems.is_empty()).then(|| format!("metadata.name: this is used in {used_in}, {ADVICE}: [{problems}]"))
@@ -42,13 +42,13 @@ pub fn host_name(of: &ObjectMeta, used_in: &str) -> Option<String> {
 
 /// Returns the warnings for a workload that names its pods after itself.
 pub fn workload(of: &ObjectMeta, pods: Option<&PodTemplateSpec>, path: &Path) -> Vec<String> {
-    host_name(of, "Pod names and hostnames")
+    dns_label_warning(of, "Pod names and hostnames")
         .into_iter()
         .chain(pods.into_iter().flat_map(|t| template(t, path)))
         .collect()
 }
 
-pub fn address(given: &str, path: &Path) -> Option<String> {
+pub fn ip_warning(given: &str, path: &Path) -> Option<String> {
     let canonical = given.parse::<Ipv6Addr>().ok()?.to_string();
     (canonical != given)
         .then(|| format!("{path}: IPv6 address {given:?} should be in RFC 5952 canonical format ({canonical:?})"))
@@ -64,7 +64,7 @@ pub fn range(given: &str, path: &Path) -> Option<String> {
 /// Returns the warnings for the addresses in the status of a Service or an Ingress.
 pub(crate) fn load_balancer_status<'a>(addresses: impl Iterator<Item = &'a Option<String>>) -> Vec<String> {
     let path = Path::new("status.loadBalancer.ingress");
-    addresses.enumerate().filter_map(|(at, ip)| address(text(ip), &path.index(at))).collect()
+    addresses.enumerate().filter_map(|(at, ip)| ip_warning(text(ip), &path.index(at))).collect()
 }
 
 fn fractional(bytes: &str, path: &Path) -> Option<String> {
@@ -81,29 +81,29 @@ pub fn template(t: &PodTemplateSpec, path: &Path) -> Vec<String> {
 /// Warns about deprecated annotations whose replacement field is not set. In a pod, defaulting has already copied the
 /// AppArmor annotations to the containers' fields.
 pub(crate) fn old_annotations(of: &ObjectMeta, spec: &PodSpec, is_pod: bool, path: &Path, found: &mut Vec<String>) {
-    const SECCOMP: &str = "non-functional in v1.27+; use the \"seccompProfile\" field instead";
-    const APP_ARMOR: &str = "deprecated since v1.30; use the \"appArmorProfile\" field instead";
+    const SECCOMP_WARNING: &str = "non-functional in v1.27+; use the \"seccompProfile\" field instead";
+    const APP_ARMOR_WARNING: &str = "deprecated since v1.30; use the \"appArmorProfile\" field instead";
     let Some(annotations) = &of.annotations else { return };
     let mut warn_if_set = |prefix: &str, name: &str, advice: &str| {
         let key = [prefix, name].concat();
         found.extend(annotations.get(&key).map(|_| format!("{}: {advice}", path.child("annotations").key(&key))));
     };
-    OLD_ANNOTATIONS.iter().for_each(|(key, advice)| warn_if_set(key, "", advice));
+    DEPRECATED_ANNOTATIONS.iter().for_each(|(key, advice)| warn_if_set(key, "", advice));
     let of_pod = spec.security_context.as_ref();
     if of_pod.is_none_or(|of| of.seccomp_profile.is_none()) {
-        warn_if_set(pod_annotations::POD_SECCOMP, "", SECCOMP);
+        warn_if_set(pod_annotations::POD_SECCOMP, "", SECCOMP_WARNING);
     }
     let pod_profile = of_pod.and_then(|of| of.app_armor_profile.as_ref());
     for c in spec.init_containers.iter().flatten().chain(&spec.containers) {
         let context = c.security_context.as_ref();
         if context.is_none_or(|of| of.seccomp_profile.is_none()) {
-            warn_if_set(pod_annotations::CONTAINER_SECCOMP, &c.name, SECCOMP);
+            warn_if_set(pod_annotations::CONTAINER_SECCOMP, &c.name, SECCOMP_WARNING);
         }
         let own = context.and_then(|of| of.app_armor_profile.as_ref());
         // A field that was copied from the annotation looks like one that the client set. So, unlike upstream, a pod
         // can get the warning although the client set a matching field.
         if own.or(pod_profile).is_none() || is_pod && own.is_some() && own != pod_profile {
-            warn_if_set(crate::defaults::pod_spec::APP_ARMOR, &c.name, APP_ARMOR);
+            warn_if_set(crate::defaults::pod_spec::APP_ARMOR, &c.name, APP_ARMOR_WARNING);
         }
     }
 }
@@ -172,12 +172,12 @@ fn duplicate_env(env: &[EnvVar], path: &Path, found: &mut Vec<String>) {
 fn addresses(spec: &PodSpec, path: &Path, found: &mut Vec<String>) {
     if let Some(dns) = &spec.dns_config {
         found.extend(
-            items(&dns.nameservers, &path.child("dnsConfig.nameservers")).filter_map(|(at, ip)| address(ip, &at)),
+            items(&dns.nameservers, &path.child("dnsConfig.nameservers")).filter_map(|(at, ip)| ip_warning(ip, &at)),
         );
     }
     let mut seen = BTreeSet::new();
     for (at, alias) in items(&spec.host_aliases, &path.child("hostAliases")) {
-        found.extend(address(&alias.ip, &at.child("ip")));
+        found.extend(ip_warning(&alias.ip, &at.child("ip")));
         if !seen.insert(&alias.ip) {
             found.push(format!("{at}.ip: duplicate ip {:?}", alias.ip));
         }

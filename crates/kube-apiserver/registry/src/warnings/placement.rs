@@ -17,7 +17,7 @@ pub(crate) const OLD_NODE_LABELS: [(&str, &str, &str); 5] = [
     ("beta.kubernetes.io/instance-type", "v1.17", "node.kubernetes.io/instance-type"),
 ];
 
-fn advice(key: &str) -> Option<String> {
+fn deprecation_advice(key: &str) -> Option<String> {
     if key == "node-role.kubernetes.io/master" {
         return Some("use \"node-role.kubernetes.io/control-plane\" instead".to_owned());
     }
@@ -26,12 +26,12 @@ fn advice(key: &str) -> Option<String> {
 }
 
 pub fn old_node_label(key: &str, path: &Path) -> Option<String> {
-    Some(format!("{path}: {}", advice(key)?))
+    Some(format!("{path}: {}", deprecation_advice(key)?))
 }
 
 /// Warns about a deprecated node label, and names it in the message.
 pub fn old_node_key(key: &str, path: &Path) -> Option<String> {
-    Some(format!("{path}: {key} is {}", advice(key)?))
+    Some(format!("{path}: {key} is {}", deprecation_advice(key)?))
 }
 
 pub fn node_terms(terms: &[NodeSelectorTerm], path: &Path, found: &mut Vec<String>) {
@@ -52,7 +52,7 @@ pub(super) fn pod_spec(spec: &PodSpec, path: &Path, found: &mut Vec<String>) {
     }
     for (path, constraint) in items(&spec.topology_spread_constraints, &path.child("topologySpreadConstraints")) {
         found.extend(old_node_key(&constraint.topology_key, &path.child("topologyKey")));
-        found.extend(constraint.label_selector.is_none().then(|| no_selector(&path)));
+        found.extend(constraint.label_selector.is_none().then(|| null_selector_warning(&path)));
     }
     let Some(affinity) = &spec.affinity else { return };
     if let Some(nodes) = &affinity.node_affinity {
@@ -61,7 +61,7 @@ pub(super) fn pod_spec(spec: &PodSpec, path: &Path, found: &mut Vec<String>) {
             node_terms(&required.node_selector_terms, &path.child(REQUIRED), found);
         }
         for (path, term) in items(&nodes.preferred_during_scheduling_ignored_during_execution, &path.child(PREFERRED)) {
-            preference(&term.preference, &path.child("preference"), found);
+            preferred_term(&term.preference, &path.child("preference"), found);
         }
     }
     if let Some(of) = &affinity.pod_affinity {
@@ -77,7 +77,7 @@ pub(super) fn pod_spec(spec: &PodSpec, path: &Path, found: &mut Vec<String>) {
 }
 
 /// Warns about a preferred term with an invalid label value, which no node can match.
-fn preference(term: &NodeSelectorTerm, path: &Path, found: &mut Vec<String>) {
+fn preferred_term(term: &NodeSelectorTerm, path: &Path, found: &mut Vec<String>) {
     node_term(term, path, found);
     for (path, requirement) in items(&term.match_expressions, &path.child("matchExpressions")) {
         for (path, value) in items(&requirement.values, &path.child("values")) {
@@ -93,14 +93,14 @@ fn pod_terms(
     found: &mut Vec<String>,
 ) {
     for (path, term) in items(required, &path.child(REQUIRED)) {
-        found.extend(term.label_selector.is_none().then(|| no_selector(&path)));
+        found.extend(term.label_selector.is_none().then(|| null_selector_warning(&path)));
     }
     for (path, weighted) in items(preferred, &path.child(PREFERRED)) {
         let is_lacking = weighted.pod_affinity_term.label_selector.is_none();
-        found.extend(is_lacking.then(|| no_selector(&path.child("podAffinityTerm"))));
+        found.extend(is_lacking.then(|| null_selector_warning(&path.child("podAffinityTerm"))));
     }
 }
 
-fn no_selector(path: &Path) -> String {
+fn null_selector_warning(path: &Path) -> String {
     format!("{path}.labelSelector: a null labelSelector results in matching no pod")
 }

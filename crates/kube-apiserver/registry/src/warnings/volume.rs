@@ -51,21 +51,21 @@ pub(super) fn pod_spec(spec: &PodSpec, path: &Path, found: &mut Vec<String>) {
             found.push(format!("{path}.gitRepo: deprecated in v1.11, and disabled by default in v1.33+"));
         }
         found.extend(removed_drivers!(volume, path));
-        files(volume, found);
+        overlapping_files(volume, found);
     }
 }
 
 /// The paths of one projected source, with its type and its name, if it has one.
 type Source<'a> = (Vec<&'a str>, &'static str, Option<&'a str>);
 
-fn keys<'a>(items: &'a Option<Vec<KeyToPath>>, type_: &'static str, name: &'a str) -> Source<'a> {
+fn key_paths<'a>(items: &'a Option<Vec<KeyToPath>>, type_: &'static str, name: &'a str) -> Source<'a> {
     (items.iter().flatten().map(|item| item.path.as_str()).collect(), type_, Some(name))
 }
 
-fn projected(source: &VolumeProjection) -> Option<Source<'_>> {
+fn projected_paths(source: &VolumeProjection) -> Option<Source<'_>> {
     let fields = source.downward_api.iter().map(|of| of.items.iter().flatten().map(|item| &*item.path).collect());
-    (source.config_map.iter().map(|of| keys(&of.items, "ConfigMap", &of.name)))
-        .chain(source.secret.iter().map(|of| keys(&of.items, "Secret", &of.name)))
+    (source.config_map.iter().map(|of| key_paths(&of.items, "ConfigMap", &of.name)))
+        .chain(source.secret.iter().map(|of| key_paths(&of.items, "Secret", &of.name)))
         .chain(fields.map(|paths| (paths, "DownwardAPI", None)))
         .chain(source.service_account_token.iter().map(|of| (vec![&*of.path], "ServiceAccountToken", None)))
         .chain(
@@ -92,10 +92,10 @@ fn describe((_, type_, name): &Source<'_>) -> String {
     name.map_or_else(|| format!("({type_})"), |name| format!("({type_} {:?})", api::field::shortened(name)))
 }
 
-fn files(volume: &Volume, found: &mut Vec<String>) {
+fn overlapping_files(volume: &Volume, found: &mut Vec<String>) {
     let fields = volume.downward_api.iter().map(|of| of.items.iter().flatten().map(|item| &*item.path).collect());
-    let plain = (volume.config_map.iter().map(|of| keys(&of.items, "ConfigMap", &of.name)))
-        .chain(volume.secret.iter().map(|of| keys(&of.items, "Secret", text(&of.secret_name))))
+    let plain = (volume.config_map.iter().map(|of| key_paths(&of.items, "ConfigMap", &of.name)))
+        .chain(volume.secret.iter().map(|of| key_paths(&of.items, "Secret", text(&of.secret_name))))
         .chain(fields.map(|paths| (paths, "DownwardAPI", None)));
     for source in plain {
         for [(later, _), (earlier, _)] in overlaps(std::slice::from_ref(&source)) {
@@ -107,7 +107,7 @@ fn files(volume: &Volume, found: &mut Vec<String>) {
         }
     }
     let sources = || volume.projected.iter().flat_map(|of| of.sources.iter().flatten());
-    let all = sources().flat_map(|source| projected(source).into_iter().chain(pod_certificate(source)));
+    let all = sources().flat_map(|source| projected_paths(source).into_iter().chain(pod_certificate(source)));
     for pair in overlaps(&all.collect::<Vec<_>>()) {
         let [later, earlier] = pair.map(|(path, source)| format!("{path:?} {}", describe(source)));
         found.push(format!("volume {:?} (Projected): overlapping paths: {later} with {earlier}", volume.name));

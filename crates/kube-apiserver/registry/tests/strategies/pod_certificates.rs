@@ -49,7 +49,7 @@ fn a_bundle_holds_distinct_cas_under_its_signers_name() {
         (format!("{ca}{leaf}"), "entry 1 does not have the CA bit set"),
         (pair.key_pem, "\"<value omitted>\": entry 0 has bad block type: PRIVATE KEY"),
         (ca.replacen('\n', "\nKey: value\n\n", 1), "entry 0 has PEM block headers"),
-        (pki::request::in_pem(b"abc"), "entry 0 does not parse as X.509"),
+        (pki::request::certificate_pem(b"abc"), "entry 0 does not parse as X.509"),
         (ca.clone() + &" ".repeat(1 << 20), "spec.trustBundle: Too long"),
     ] {
         for old in [None, Some((&stored, false))] {
@@ -149,7 +149,10 @@ fn a_request_is_decided_once_with_a_matching_certificate() {
         (changed("/beginRefreshAt", valid["notAfter"].clone()), "10 minutes before status.notAfter"),
         (changed("/beginRefreshAt", Value::Null), "status.beginRefreshAt: Required value"),
         (changed("/certificateChain", Value::Null), "at least one certificate"),
-        (changed("/certificateChain", chain(&pki::request::in_pem(b"a"))), "intermediate certificate does not parse"),
+        (
+            changed("/certificateChain", chain(&pki::request::certificate_pem(b"a"))),
+            "intermediate certificate does not parse",
+        ),
         (changed("/certificateChain", chain("-----BEGIN A-----\nYQ==\n-----END A-----\n")), "entirely of CERTIFICATE"),
         (changed("/conditions", Value::Null), "status is immutable unless"),
         (changed("/conditions/0", outcome("Denied")), "non-condition status fields must be empty"),

@@ -4,23 +4,23 @@
 
 use client::Change;
 use controllers::Plan;
-use controllers::balancer::{self, Observed, Reserved, external, finalizer, pending};
+use controllers::balancer::{self, ObservedState, ReservedIps, external, finalizer, pending};
 use k8s_openapi::api::core::v1::Service;
 use parking_lot::Mutex;
 
-use super::{Built, Setup, from_fn};
+use super::{Built, Setup, from_plan_fn};
 use crate::index::Index;
 
 pub fn build(setup: &mut Setup) -> Built {
-    let work = setup.work("service");
+    let work = setup.work_queue("service");
     let pool = setup.flags.load_balancer_addresses.clone();
     if pool.is_empty() {
         work.enqueue_if(&mut setup.informers.services, |service| {
-            finalizer::is_owned(service) || pending::is_unclaimed(service)
+            finalizer::is_added_by_us(service) || pending::is_unclaimed(service)
         });
     } else {
         work.enqueue_on_change(&mut setup.informers.services);
-        let is_waiting = |service: &Service| balancer::is_waiting(service).then(String::new);
+        let is_waiting = |service: &Service| balancer::is_waiting_for_ip(service).then(String::new);
         let (queue, waiting) = (work.clone(), Index::new(&mut setup.informers.services, is_waiting));
         setup.informers.services.on_change(move |change| {
             // A Service may have a reserved IP that is not in its status yet, so a spec change can free one too.
@@ -37,13 +37,13 @@ pub fn build(setup: &mut Setup) -> Built {
             }
         });
     }
-    let (services, reserved) = (setup.caches.services.clone(), Mutex::new(Reserved::new()));
-    from_fn(work, 1, move |key, now| {
+    let (services, reserved) = (setup.caches.services.clone(), Mutex::new(ReservedIps::new()));
+    from_plan_fn(work, 1, move |key, now| {
         let service = services.get(key)?;
         let mut plan = Plan::default();
         // Skip Services without a load balancer, because listing all Services for each would take quadratic time.
         if !pool.is_empty() && (balancer::is_managed(&service) || !balancer::ingress(&service).is_empty()) {
-            let observed = Observed { service: &service, services: &services.list(), pool: &pool };
+            let observed = ObservedState { service: &service, services: &services.list(), pool: &pool };
             plan = balancer::plan(&observed, &mut reserved.lock());
         } else if pending::is_unclaimed(&service) {
             plan = pending::plan(&service, &services.list(), now);

@@ -4,7 +4,7 @@ use controllers::certificate;
 use jiff::{SignedDuration, Timestamp};
 use pki::request::{self, Subject};
 
-use super::{Built, Setup, from_fn};
+use super::{Built, Setup, from_plan_fn};
 use crate::authorities::{SigningCa, SigningCas};
 
 struct CsrSigner<'a> {
@@ -41,11 +41,11 @@ pub fn signer(setup: &mut Setup) -> Built {
 
 /// Builds the signer or, without `authorities`, the approver.
 fn build(setup: &mut Setup, name: &'static str, authorities: Option<SigningCas>) -> Built {
-    let work = setup.work(name);
+    let work = setup.work_queue(name);
     work.enqueue_on_change(&mut setup.informers.signing_requests);
     let lifetime = setup.flags.cluster_signing_duration.try_into().unwrap_or(SignedDuration::MAX);
     let requests = setup.caches.signing_requests.clone();
-    from_fn(work, 1, move |key, now| {
+    from_plan_fn(work, 1, move |key, now| {
         let request = requests.get(key)?;
         let signing = |authority| CsrSigner { authority, lifetime, now };
         Some(match &authorities {
@@ -56,8 +56,8 @@ fn build(setup: &mut Setup, name: &'static str, authorities: Option<SigningCas>)
 }
 
 pub fn cleaner(setup: &mut Setup) -> Built {
-    let work = setup.work("csrcleaner");
+    let work = setup.work_queue("csrcleaner");
     work.enqueue_on_change(&mut setup.informers.signing_requests);
     let requests = setup.caches.signing_requests.clone();
-    from_fn(work, 1, move |key, now| Some(certificate::clean(&*requests.get(key)?, now)))
+    from_plan_fn(work, 1, move |key, now| Some(certificate::delete_if_old(&*requests.get(key)?, now)))
 }

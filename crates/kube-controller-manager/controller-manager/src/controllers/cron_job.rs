@@ -1,14 +1,14 @@
 //! Queues a CronJob when it or one of its Jobs changes.
 
-use controllers::cron_job::{self, Observed};
+use controllers::cron_job::{self, ObservedState};
 use controllers::meta::Meta;
 use jiff::tz::TimeZone;
 use k8s_openapi::api::batch::v1::{CronJob, Job};
 
-use super::{Built, Setup, from_fn};
+use super::{Built, Setup, from_plan_fn};
 
 pub fn build(setup: &mut Setup) -> Built {
-    let work = setup.work("cronjob");
+    let work = setup.work_queue("cronjob");
     work.enqueue_on_change(&mut setup.informers.cron_jobs);
     work.enqueue_owner::<CronJob, Job>(&mut setup.informers.jobs);
     let local_zone = TimeZone::try_system().unwrap_or_else(|error| {
@@ -16,9 +16,9 @@ pub fn build(setup: &mut Setup) -> Built {
         TimeZone::UTC
     });
     let (cron_jobs, jobs) = (setup.caches.cron_jobs.clone(), setup.indexes.jobs.clone());
-    from_fn(work, setup.flags.concurrent_cron_job_syncs, move |key, now| {
+    from_plan_fn(work, setup.flags.concurrent_cron_job_syncs, move |key, now| {
         let cron_job = cron_jobs.get(key)?;
-        let observed = Observed { cron_job: &cron_job, jobs: &jobs.of(cron_job.uid()), local_zone: &local_zone };
+        let observed = ObservedState { cron_job: &cron_job, jobs: &jobs.of(cron_job.uid()), local_zone: &local_zone };
         Some(cron_job::plan(&observed, now))
     })
 }

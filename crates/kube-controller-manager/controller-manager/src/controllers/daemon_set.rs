@@ -1,7 +1,7 @@
 //! Queues a DaemonSet when it, its pods or its revisions change, and all DaemonSets when a node's labels or taints do.
 
 use client::{Change, Key};
-use controllers::daemon_set::{self, Observed};
+use controllers::daemon_set::{self, ObservedState};
 use controllers::meta::Meta;
 use controllers::metrics::DAEMON_SET_SKIPS;
 use controllers::selector;
@@ -10,11 +10,11 @@ use k8s_openapi::api::apps::v1::{ControllerRevision, DaemonSet};
 use k8s_openapi::api::core::v1::{Node, Pod};
 use parking_lot::Mutex;
 
-use super::{Built, Setup, from_fn};
+use super::{Built, Setup, from_plan_fn};
 use crate::work::adopters;
 
 pub fn build(setup: &mut Setup) -> Built {
-    let work = setup.work("daemonset");
+    let work = setup.work_queue("daemonset");
     work.enqueue_on_change(&mut setup.informers.daemon_sets);
     work.enqueue_owner::<DaemonSet, Pod>(&mut setup.informers.pods);
     work.enqueue_owner::<DaemonSet, ControllerRevision>(&mut setup.informers.controller_revisions);
@@ -29,13 +29,13 @@ pub fn build(setup: &mut Setup) -> Built {
     });
     let backoff = Mutex::new(daemon_set::new_backoff());
     let (caches, indexes) = (setup.caches.clone(), setup.indexes.clone());
-    let controller = from_fn(work, setup.flags.concurrent_daemonset_syncs, move |key, now| {
+    let controller = from_plan_fn(work, setup.flags.concurrent_daemonset_syncs, move |key, now| {
         let set = caches.daemon_sets.get(key)?;
-        let observed = Observed {
+        let observed = ObservedState {
             set: &set,
             nodes: &caches.nodes.list(),
-            pods: &indexes.pods.candidates(set.uid(), &key.namespace),
-            revisions: &indexes.revisions.candidates(set.uid(), &key.namespace),
+            pods: &indexes.pods.owned_and_orphans(set.uid(), &key.namespace),
+            revisions: &indexes.revisions.owned_and_orphans(set.uid(), &key.namespace),
             name_taken: &|name| caches.controller_revisions.get(&Key::new(&key.namespace, name)).is_some(),
         };
         Some(daemon_set::plan(&observed, &mut backoff.lock(), now))

@@ -22,7 +22,7 @@ struct DeploymentController {
 }
 
 pub fn build(setup: &mut Setup) -> Built {
-    let work = setup.work("deployment");
+    let work = setup.work_queue("deployment");
     work.enqueue_on_change(&mut setup.informers.deployments);
     work.enqueue_owner::<Deployment, ReplicaSet>(&mut setup.informers.replica_sets);
     let selects = |it: &Deployment, labels: Option<&Labels>| selector::matches(&it.spec.selector, labels);
@@ -58,7 +58,7 @@ fn recreate_deployment_of(caches: &Caches, pod: &Pod) -> Option<Key> {
 impl Controller for DeploymentController {
     fn plan(&self, key: &Key, failure: Option<&Failure>, now: Timestamp) -> Plan {
         let Some(deployment) = self.caches.deployments.get(key) else { return Plan::default() };
-        let sets = self.indexes.replica_sets.candidates(deployment.uid(), &key.namespace);
+        let sets = self.indexes.replica_sets.owned_and_orphans(deployment.uid(), &key.namespace);
         // Only the `Recreate` strategy needs the pods.
         let owned =
             sets.iter().filter(|set| deployment::uses_recreate(&deployment) && set.controlled_by(deployment.uid()));

@@ -8,8 +8,8 @@ use std::time::Duration;
 
 use api::devices::{allocation, claims_of, results};
 use client::{Change, Key};
-use controllers::device_taint_eviction::{self, Observed, evicting_rules, has_no_execute_taint};
-use controllers::device_taint_rule::{self, Cluster};
+use controllers::device_taint_eviction::{self, ObservedState, evicting_rules, has_no_execute_taint};
+use controllers::device_taint_rule::{self, ClusterView};
 use controllers::meta::Meta;
 use controllers::{Failure, Plan, pods};
 use jiff::Timestamp;
@@ -47,7 +47,7 @@ fn pool_key(driver: &str, name: &str) -> String {
 }
 
 pub fn build(setup: &mut Setup) -> Built {
-    let work = setup.work("device_taint_eviction");
+    let work = setup.work_queue("device_taint_eviction");
     let slices = &mut setup.informers.resource_slices;
     let pools = Index::new(slices, |slice| Some(pool_key(&slice.spec.driver, &slice.spec.pool.name)));
     let (claims, queue) = (setup.caches.device_claims.clone(), work.clone());
@@ -132,13 +132,13 @@ impl DeviceTaintEvictionController {
     }
 }
 
-impl Cluster for DeviceTaintEvictionController {
+impl ClusterView for DeviceTaintEvictionController {
     fn claims(&self) -> Vec<Arc<ResourceClaim>> {
         self.caches.device_claims.list()
     }
 
     fn pools(&self) -> Vec<Vec<Arc<ResourceSlice>>> {
-        self.pools.names().iter().map(|name| self.pools.get(name)).collect()
+        self.pools.bucket_keys().iter().map(|name| self.pools.get(name)).collect()
     }
 
     fn pod(&self, namespace: &str, name: &str) -> Option<Arc<Pod>> {
@@ -155,7 +155,7 @@ impl Controller for DeviceTaintEvictionController {
         let slices = |driver: &str, name: &str| self.pools.get(&pool_key(driver, name));
         let pod = |name: &str| self.caches.pods.get(&Key::new(&key.namespace, name));
         let rules = self.caches.taint_rules.list();
-        let plan = device_taint_eviction::plan(&claim, &Observed { slices: &slices, pod: &pod }, &rules, now);
+        let plan = device_taint_eviction::plan(&claim, &ObservedState { slices: &slices, pod: &pod }, &rules, now);
         for (rule, _) in evicting_rules(&claim, &rules, now).filter(|(_, due)| *due <= now) {
             self.record_evictions(rule, &plan);
         }

@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use client::kube::Client;
 use client::{Change, Key};
-use controllers::disruption::{self, Observed};
+use controllers::disruption::{self, ObservedState};
 use controllers::meta::Meta;
 use controllers::{Failure, Plan, selector, stale_disruption};
 use futures::future::BoxFuture;
@@ -53,14 +53,14 @@ async fn fetch_scale(client: &Client, namespace: &str, owner: &OwnerReference) -
 }
 
 pub fn build(setup: &mut Setup) -> Built {
-    let work = setup.work("disruption");
+    let work = setup.work_queue("disruption");
     work.enqueue_on_change(&mut setup.informers.budgets);
     let (budgets, queue) = (setup.caches.budgets.clone(), work.clone());
     setup.informers.pods.on_change(move |change| {
         let old = if let Change::Updated { old, .. } = change { Some(old) } else { None };
         let new = change.object();
         let mut covering = budgets.list_in(new.namespace());
-        covering.retain(|budget| covers(budget, new) || old.is_some_and(|old| covers(budget, old)));
+        covering.retain(|budget| selects_pod(budget, new) || old.is_some_and(|old| selects_pod(budget, old)));
         queue.add_each(&covering);
         if stale_disruption::stale_at(new).is_some() || covering.len() > 1 {
             queue.add(Key::new(new.namespace(), &format!("{POD_KEY_PREFIX}{}", new.name())));
@@ -77,17 +77,19 @@ pub fn build(setup: &mut Setup) -> Built {
     )
 }
 
-fn covers(budget: &PodDisruptionBudget, pod: &Arc<Pod>) -> bool {
+fn selects_pod(budget: &PodDisruptionBudget, pod: &Arc<Pod>) -> bool {
     let wanted = budget.spec.as_ref().and_then(|spec| spec.selector.as_ref());
     wanted.is_some_and(|wanted| selector::matches(wanted, pod.meta().labels.as_ref()))
 }
 
 impl Controller for DisruptionController {
     fn prefetch<'a>(&'a self, key: &'a Key, client: &'a Client) -> Option<BoxFuture<'a, ()>> {
-        let budget = self.caches.budgets.get(key).filter(|budget| disruption::needs_scales(budget))?;
-        let pods = self.candidates(&budget);
-        let owners =
-            pods.iter().filter(|pod| covers(&budget, pod)).filter_map(|pod| self.owner(pod.controller()?, key));
+        let budget = self.caches.budgets.get(key).filter(|budget| disruption::needs_workload_scales(budget))?;
+        let pods = self.candidate_pods(&budget);
+        let owners = pods
+            .iter()
+            .filter(|pod| selects_pod(&budget, pod))
+            .filter_map(|pod| self.scale_owner(pod.controller()?, key));
         let owners: BTreeMap<_, _> = owners.filter(|of| !is_cached(of)).map(|of| (of.uid.clone(), of)).collect();
         owners.first_key_value()?;
         Some(Box::pin(async move {
@@ -103,36 +105,36 @@ impl Controller for DisruptionController {
         if let Some(name) = key.name.strip_prefix(POD_KEY_PREFIX) {
             let Some(pod) = self.caches.pods.get(&Key::new(&key.namespace, name)) else { return Plan::default() };
             let mut covering = self.caches.budgets.list_in(&key.namespace);
-            covering.retain(|budget| covers(budget, &pod));
+            covering.retain(|budget| selects_pod(budget, &pod));
             return Plan {
-                events: Vec::from_iter(disruption::overlap(&pod, &covering)),
+                events: Vec::from_iter(disruption::multiple_pdbs_warning(&pod, &covering)),
                 ..stale_disruption::plan(&pod, now)
             };
         }
         let fetched_scales = self.fetched_scales.lock().remove(key).unwrap_or_default();
         let Some(budget) = self.caches.budgets.get(key) else { return Plan::default() };
-        let pods = self.candidates(&budget);
+        let pods = self.candidate_pods(&budget);
         let scale = |owner: &OwnerReference| {
-            let owner = self.owner(owner, key)?;
+            let owner = self.scale_owner(owner, key)?;
             if is_cached(&owner) {
                 self.cached_replicas(&owner, key).map(|size| Ok((owner.uid, size)))
             } else {
                 fetched_scales.get(&owner.uid).cloned()
             }
         };
-        disruption::plan(&Observed { budget: &budget, pods: &pods, scale: &scale }, now)
+        disruption::plan(&ObservedState { budget: &budget, pods: &pods, scale: &scale }, now)
     }
 }
 
 impl DisruptionController {
-    fn candidates(&self, budget: &PodDisruptionBudget) -> Vec<Arc<Pod>> {
+    fn candidate_pods(&self, budget: &PodDisruptionBudget) -> Vec<Arc<Pod>> {
         let required = budget.spec.as_ref().and_then(|spec| spec.selector.as_ref()?.match_labels.as_ref());
-        self.labels.candidates(budget.namespace(), required.into_iter().flatten())
+        self.labels.candidate_pods(budget.namespace(), required.into_iter().flatten())
     }
 
     /// Returns the workload whose replicas count for a pod's controller. For a Deployment's ReplicaSet, that is the
     /// Deployment.
-    fn owner(&self, controller: &OwnerReference, budget: &Key) -> Option<OwnerReference> {
+    fn scale_owner(&self, controller: &OwnerReference, budget: &Key) -> Option<OwnerReference> {
         if !(is_cached(controller) && controller.kind == "ReplicaSet") {
             return Some(controller.clone());
         }

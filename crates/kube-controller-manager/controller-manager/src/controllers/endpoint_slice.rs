@@ -13,7 +13,7 @@ use k8s_openapi::api::core::v1::Node;
 use k8s_openapi::api::discovery::v1::EndpointSlice;
 use parking_lot::Mutex;
 
-use super::endpoints::{enqueue_on_pod_change, is_only_annotated};
+use super::endpoints::{enqueue_on_pod_change, only_annotations_changed};
 use super::{Built, Setup, built};
 use crate::index::Index;
 use crate::informers::Caches;
@@ -31,7 +31,7 @@ struct EndpointSliceController {
 }
 
 pub fn build(setup: &mut Setup) -> Built {
-    let work = setup.work("endpoint_slice");
+    let work = setup.work_queue("endpoint_slice");
     let slices = index_by_service(setup, CONTROLLER);
     // Without an index, every new node would cost a pass over all Services.
     let topology_aware =
@@ -47,7 +47,7 @@ pub fn build(setup: &mut Setup) -> Built {
                 queue.add_each(&indexes.labels.services_of(&pod));
             }
         }
-        let weight = |node: &Node| topology::weight(node);
+        let weight = |node: &Node| topology::zone_and_cpu(node);
         if !matches!(change, Change::Updated { old, new } if weight(old) == weight(new)) {
             topology_aware.get("").iter().for_each(|service| queue.add(Key::of(service.as_ref())));
         }
@@ -72,7 +72,7 @@ pub fn enqueue_on_slice_change(setup: &mut Setup, work: &WorkQueue, manager: &'s
 }
 
 fn service_keys(change: &Change<EndpointSlice>, manager: &str) -> Vec<Key> {
-    if is_only_annotated(change, |old, new| (&old.endpoints, &old.ports) == (&new.endpoints, &new.ports)) {
+    if only_annotations_changed(change, |old, new| (&old.endpoints, &old.ports) == (&new.endpoints, &new.ports)) {
         return Vec::new();
     }
     let old = if let Change::Updated { old, .. } = change { Some(old) } else { None };

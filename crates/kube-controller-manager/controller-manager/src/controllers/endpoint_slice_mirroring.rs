@@ -1,7 +1,7 @@
 //! Queues Endpoints when they, their Service or their mirrored slices change.
 
 use client::Key;
-use controllers::endpoint_slice_mirroring::{self, CONTROLLER, Observed};
+use controllers::endpoint_slice_mirroring::{self, CONTROLLER, ObservedState};
 use controllers::meta::Meta;
 use controllers::metrics::{MIRROR_DURATION, Sample};
 use controllers::{Failure, Plan};
@@ -21,7 +21,7 @@ struct EndpointSliceMirroringController {
 }
 
 pub fn build(setup: &mut Setup) -> Built {
-    let work = setup.work("endpoint_slice_mirroring");
+    let work = setup.work_queue("endpoint_slice_mirroring");
     let slices = index_by_service(setup, CONTROLLER);
     work.enqueue_on_change(&mut setup.informers.endpoints);
     work.enqueue_on_change(&mut setup.informers.services);
@@ -42,7 +42,7 @@ impl Controller for EndpointSliceMirroringController {
         let mut slices = self.slices.get(&key.to_string());
         slices.sort_by(|a, b| a.name().cmp(b.name()));
         let (endpoints, service) = (self.caches.endpoints.get(key), self.caches.services.get(key));
-        endpoint_slice_mirroring::plan(&Observed {
+        endpoint_slice_mirroring::plan(&ObservedState {
             endpoints: endpoints.as_deref(),
             service: service.as_deref(),
             slices: &slices,

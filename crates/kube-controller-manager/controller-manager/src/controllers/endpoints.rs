@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use client::{Change, Key};
-use controllers::endpoints::{self, Observed};
+use controllers::endpoints::{self, ObservedState};
 use controllers::meta::Meta;
 use controllers::plan::Op;
 use controllers::{Failure, Plan, pods, service_pods};
@@ -26,7 +26,7 @@ struct EndpointsController {
 }
 
 pub fn build(setup: &mut Setup) -> Built {
-    let work = setup.work("endpoint");
+    let work = setup.work_queue("endpoint");
     let controller = EndpointsController {
         caches: setup.caches.clone(),
         labels: setup.indexes.labels.clone(),
@@ -43,7 +43,7 @@ pub fn build(setup: &mut Setup) -> Built {
     work.enqueue_on_change(&mut setup.informers.services);
     let queue = work.clone();
     setup.informers.endpoints.on_change(move |change| {
-        if !is_only_annotated(change, |old, new| old.subsets == new.subsets) {
+        if !only_annotations_changed(change, |old, new| old.subsets == new.subsets) {
             queue.add(Key::of(change.object().as_ref()));
         }
     });
@@ -53,7 +53,7 @@ pub fn build(setup: &mut Setup) -> Built {
 
 /// Such updates are ignored to prevent a hot loop: a webhook may add a label and a timestamp annotation to each write,
 /// and the controller would keep removing the label.
-pub fn is_only_annotated<K: Meta>(change: &Change<K>, is_same_content: fn(&K, &K) -> bool) -> bool {
+pub fn only_annotations_changed<K: Meta>(change: &Change<K>, is_same_content: fn(&K, &K) -> bool) -> bool {
     let Change::Updated { old, new } = change else { return false };
     let (before, after) = (old.meta(), new.meta());
     (&before.labels, &before.owner_references, old.deleting())
@@ -103,6 +103,6 @@ impl Controller for EndpointsController {
         }
         let pods = service.as_ref().map(|service| self.labels.pods_of(service)).unwrap_or_default();
         let endpoints = self.caches.endpoints.get(key);
-        endpoints::plan(&Observed { service: service.as_deref(), endpoints: endpoints.as_deref(), pods: &pods })
+        endpoints::plan(&ObservedState { service: service.as_deref(), endpoints: endpoints.as_deref(), pods: &pods })
     }
 }

@@ -4,11 +4,11 @@ use client::{Change, Key};
 use controllers::ephemeral_volume;
 use k8s_openapi::api::core::v1::{PersistentVolumeClaim, Pod};
 
-use super::{Built, Setup, from_fn};
+use super::{Built, Setup, from_plan_fn};
 use crate::work::owner_key;
 
 pub fn build(setup: &mut Setup) -> Built {
-    let work = setup.work("ephemeral_volume");
+    let work = setup.work_queue("ephemeral_volume");
     work.enqueue_if(&mut setup.informers.pods, |pod| {
         controllers::pods::volumes(pod).any(|volume| volume.ephemeral.is_some())
     });
@@ -19,7 +19,7 @@ pub fn build(setup: &mut Setup) -> Built {
         }
     });
     let (pods, claims) = (setup.caches.pods.clone(), setup.caches.claims.clone());
-    from_fn(work, setup.flags.concurrent_ephemeralvolume_syncs, move |key, _now| {
+    from_plan_fn(work, setup.flags.concurrent_ephemeralvolume_syncs, move |key, _now| {
         Some(ephemeral_volume::plan(&*pods.get(key)?, |name| claims.get(&Key::new(&key.namespace, name))))
     })
 }

@@ -4,7 +4,7 @@ use std::collections::HashMap;
 use std::time::Duration;
 
 use client::{Change, Key};
-use controllers::job::{self, FailureBackoff, Observed};
+use controllers::job::{self, FailureBackoff, ObservedState};
 use controllers::meta::Meta;
 use controllers::metrics::{JOB_SKIPS, Sample};
 use controllers::plan::Op;
@@ -32,7 +32,7 @@ struct JobController {
 }
 
 pub fn build(setup: &mut Setup) -> Built {
-    let work = setup.work("job");
+    let work = setup.work_queue("job");
     work.enqueue_on_change(&mut setup.informers.jobs);
     work.enqueue_owner::<Job, Pod>(&mut setup.informers.pods);
     let selects = |job: &Job, labels: Option<&Labels>| {
@@ -43,7 +43,7 @@ pub fn build(setup: &mut Setup) -> Built {
     };
     work.enqueue_adopters(&mut setup.informers.pods, adopters(&setup.caches.jobs, selects));
     enqueue_orphan_pods(setup, &work);
-    setup.samples.record_on_change(&mut setup.informers.jobs, job::metrics::externally_managed);
+    setup.samples.record_on_change(&mut setup.informers.jobs, job::metrics::external_manager_samples);
     setup.samples.record_on_change(&mut setup.informers.pods, job::metrics::finalizer_samples);
     let controller =
         JobController { caches: setup.caches.clone(), indexes: setup.indexes.clone(), backoffs: Mutex::default() };
@@ -66,7 +66,7 @@ fn enqueue_orphan_pods(setup: &mut Setup, work: &WorkQueue) {
             Change::Updated { old, new } if old.uid() != new.uid() => old,
             _ => return,
         };
-        let pods = indexes.pods.candidates(gone.uid(), gone.namespace());
+        let pods = indexes.pods.owned_and_orphans(gone.uid(), gone.namespace());
         pods.iter().filter(|pod| pod.has_finalizer(TRACKING_FINALIZER)).for_each(|pod| queue.add(key(pod)));
     });
 }
@@ -87,8 +87,8 @@ impl Controller for JobController {
         let known = self.backoffs.lock().remove(key);
         let Some(job) = self.caches.jobs.get(key) else { return Plan::default() };
         let mut failures = known.filter(|(uid, _)| uid == job.uid()).unwrap_or_default().1;
-        let pods = self.indexes.pods.candidates(job.uid(), &key.namespace);
-        let plan = job::plan(&Observed { job: &job, pods: &pods }, &mut failures, now);
+        let pods = self.indexes.pods.owned_and_orphans(job.uid(), &key.namespace);
+        let plan = job::plan(&ObservedState { job: &job, pods: &pods }, &mut failures, now);
         if job::finished_condition(&job).is_none() {
             self.backoffs.lock().insert(key.clone(), (job.uid().to_owned(), failures));
         }
@@ -96,6 +96,10 @@ impl Controller for JobController {
     }
 
     fn samples(&self, key: &Key, plan: &Plan, code: u16, took: Duration) -> Vec<Sample> {
-        self.caches.jobs.get(key).map(|job| job::metrics::sync(&job, plan, code != 200, took)).unwrap_or_default()
+        self.caches
+            .jobs
+            .get(key)
+            .map(|job| job::metrics::sync_samples(&job, plan, code != 200, took))
+            .unwrap_or_default()
     }
 }

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use client::kube::{Api, Client};
 use client::{Change, Key};
-use controllers::legacy_token::{self, INVALID_SINCE, RECHECK, TRACKING_MAP};
+use controllers::legacy_token::{self, INVALID_SINCE, RECHECK_INTERVAL, TRACKING_MAP};
 use controllers::meta::Meta;
 use controllers::{Failure, Plan, service_account_token};
 use futures::future::BoxFuture;
@@ -26,7 +26,7 @@ struct LegacyTokenController {
 }
 
 pub fn build(setup: &mut Setup) -> Built {
-    let work = setup.work("legacy_serviceaccount_token_cleaner");
+    let work = setup.work_queue("legacy_serviceaccount_token_cleaner");
     let period = setup.flags.legacy_service_account_token_clean_up_period;
     let controller = LegacyTokenController { caches: setup.caches.clone(), period, postponed: Arc::default() };
     let (queue, postponed) = (work.clone(), controller.postponed.clone());
@@ -54,7 +54,7 @@ pub fn build(setup: &mut Setup) -> Built {
 impl Controller for LegacyTokenController {
     fn plan(&self, key: &Key, _failure: Option<&Failure>, now: Timestamp) -> Plan {
         if self.postponed.lock().remove(key) {
-            return Plan { requeue_after: Some(RECHECK), ..Plan::default() };
+            return Plan { requeue_after: Some(RECHECK_INTERVAL), ..Plan::default() };
         }
         let plan = self.caches.token_secrets.get(key).and_then(|secret| {
             let account = Key::new(&key.namespace, service_account_token::account_name(&secret));
@@ -66,12 +66,12 @@ impl Controller for LegacyTokenController {
     }
 
     /// Lists pods from the API server, because cached pods lack their Secret references.
-    fn confirm(&self, key: &Key, plan: &Plan, client: &Client) -> Option<BoxFuture<'static, bool>> {
+    fn confirm_plan(&self, key: &Key, plan: &Plan, client: &Client) -> Option<BoxFuture<'static, bool>> {
         plan.ops.first()?;
         let pods = Api::namespaced(client.clone(), &key.namespace);
         let (key, postponed) = (key.clone(), self.postponed.clone());
         Some(Box::pin(is_unused(pods, move |pod: &Pod| {
-            let is_used = legacy_token::uses(pod, &key.name);
+            let is_used = legacy_token::uses_secret(pod, &key.name);
             postponed.lock().extend(is_used.then(|| key.clone()));
             is_used
         })))

@@ -12,7 +12,7 @@ use crate::indexes::Indexes;
 use crate::informers::{Caches, Informers};
 use crate::names::{AUTOSCALER, GARBAGE_COLLECTOR, MIGRATOR, NAMESPACE};
 use crate::object_counts::ObjectCounts;
-use crate::samples::Samples;
+use crate::samples::SampleRecorder;
 use crate::work::{Controller, Metrics, WorkQueue};
 
 mod balancer;
@@ -58,7 +58,7 @@ pub struct Setup<'a> {
     pub indexes: Indexes,
     pub flags: &'a Flags,
     pub metrics: &'a Metrics,
-    pub samples: &'a Samples,
+    pub samples: &'a SampleRecorder,
     pub counted: &'a Arc<ObjectCounts>,
 }
 
@@ -225,25 +225,25 @@ pub const TABLE: &[Row] = &[
         ["persistentvolumeclaim-protection-controller", "pvc-protection"],
         "pvc-protection-controller",
         "pvc-protection-controller",
-        protection::claims,
+        protection::build_for_pvcs,
     ),
     row(
         ["persistentvolume-protection-controller", "pv-protection"],
         "pv-protection-controller",
         "pv-protection-controller",
-        protection::volumes,
+        protection::build_for_pvs,
     ),
     row(
         ["volumeattributesclass-protection-controller", "volumeattributesclass-protection-controller"],
         "vac-protection-controller",
         "volumeattributesclass-protection-controller",
-        protection::attributes_classes,
+        protection::build_for_attributes_classes,
     ),
     row(
         ["podgroup-protection-controller", "podgroup-protection-controller"],
         "podgroup-protection-controller",
         "podgroup-protection-controller",
-        protection::pod_groups,
+        protection::build_for_pod_groups,
     ),
     row(
         ["persistentvolume-attach-detach-controller", "attachdetach"],
@@ -287,7 +287,7 @@ pub const TABLE: &[Row] = &[
 ];
 
 impl Setup<'_> {
-    pub fn work(&self, name: &'static str) -> WorkQueue {
+    pub fn work_queue(&self, name: &'static str) -> WorkQueue {
         WorkQueue::new(name, self.metrics)
     }
 }
@@ -297,7 +297,7 @@ pub fn built(work: WorkQueue, workers: usize, controller: impl Controller) -> Bu
 }
 
 /// Builds a controller that needs only [`Controller::plan`]. `plan` returns `None` if there is nothing to do.
-pub(crate) fn from_fn(
+pub(crate) fn from_plan_fn(
     work: WorkQueue,
     workers: usize,
     plan: impl Fn(&Key, Timestamp) -> Option<Plan> + Send + Sync + 'static,
@@ -319,7 +319,7 @@ mod tests {
 
     use super::*;
     use crate::flags::Args;
-    use crate::names::GATED;
+    use crate::names::FEATURE_GATED_CONTROLLERS;
 
     #[test]
     fn a_gated_controller_is_off_without_its_gate() {
@@ -328,7 +328,7 @@ mod tests {
             Flags::check(args, &names()).expect("valid").is_gated_off(name)
         };
         let names = names();
-        for name in GATED.iter().flat_map(|(names, _)| *names) {
+        for name in FEATURE_GATED_CONTROLLERS.iter().flat_map(|(names, _)| *names) {
             assert!(names.iter().any(|known| [known.0, known.1].contains(name)), "{name}");
             assert!(is_off(&["--controllers", name], name) && !is_off(&["--emulated-version=1.37"], name));
         }

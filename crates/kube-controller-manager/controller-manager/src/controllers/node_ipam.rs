@@ -3,15 +3,15 @@
 
 use client::{Change, Key};
 use controllers::metrics::CIDR_RELEASES;
-use controllers::node_ipam::{self, Observed, Reserved};
+use controllers::node_ipam::{self, ObservedState, ReservedCidrs};
 use k8s_openapi::api::core::v1::Node;
 use parking_lot::Mutex;
 
-use super::{Built, Setup, from_fn};
+use super::{Built, Setup, from_plan_fn};
 use crate::index::Index;
 
 pub fn build(setup: &mut Setup) -> Built {
-    let work = setup.work("cidrallocator_node");
+    let work = setup.work_queue("cidrallocator_node");
     let pools = setup.flags.pools.clone();
     if !pools.is_empty() {
         let (queue, waiting) =
@@ -28,10 +28,10 @@ pub fn build(setup: &mut Setup) -> Built {
         left.map(|pool| CIDR_RELEASES.of(1).with("clusterCIDR", &pool.cluster.to_string())).collect()
     });
     let services = setup.flags.service_cluster_ip_range.clone();
-    let (nodes, reserved) = (setup.caches.nodes.clone(), Mutex::new(Reserved::new()));
-    from_fn(work, 1, move |key, _now| {
+    let (nodes, reserved) = (setup.caches.nodes.clone(), Mutex::new(ReservedCidrs::new()));
+    from_plan_fn(work, 1, move |key, _now| {
         let node = nodes.get(key)?;
-        let observed = Observed { node: &node, nodes: &nodes.list(), pools: &pools, services: &services };
+        let observed = ObservedState { node: &node, nodes: &nodes.list(), pools: &pools, services: &services };
         Some(node_ipam::plan(&observed, &mut reserved.lock()))
     })
 }

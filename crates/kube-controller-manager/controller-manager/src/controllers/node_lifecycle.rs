@@ -64,8 +64,8 @@ impl HealthyNodes {
 }
 
 pub fn build(setup: &mut Setup) -> Built {
-    let work = setup.work("node_lifecycle_controller");
-    let health_index = Index::new(&mut setup.informers.nodes, node_lifecycle::health_keys);
+    let work = setup.work_queue("node_lifecycle_controller");
+    let health_index = Index::new(&mut setup.informers.nodes, node_lifecycle::zone_health_keys);
     work.enqueue_on_change(&mut setup.informers.nodes);
     let healthy = Arc::new(HealthyNodes::default());
     let (queue, renewals) = (work.clone(), healthy.clone());
@@ -121,14 +121,15 @@ fn log_readiness(change: &Change<Node>) {
     }
 }
 
-fn disruption(pod: &Pod) -> Option<&PodCondition> {
+fn disruption_condition(pod: &Pod) -> Option<&PodCondition> {
     pods::condition(pod, "DisruptionTarget").filter(|condition| condition.status == "True")
 }
 
 /// Logs evictions of every origin, once for each pod: all of them set the DisruptionTarget condition.
 fn log_eviction(change: &Change<Pod>) {
     if let Change::Updated { old, new } = change
-        && let (None, Some(PodCondition { reason, message: detail, .. })) = (disruption(old), disruption(new))
+        && let (None, Some(PodCondition { reason, message: detail, .. })) =
+            (disruption_condition(old), disruption_condition(new))
     {
         let pod = format!("{}/{}", new.namespace(), new.name());
         tracing::warn!(pod, node = pods::node_name(new), reason, detail, "pod is being evicted");
@@ -159,7 +160,7 @@ impl Controller for NodeLifecycleController {
         let Some(node) = self.caches.nodes.get(key) else {
             self.limiter.lock().cancel_request(&key.name);
             let known = self.heartbeats.lock().remove(&key.name);
-            return known.map(|_| node_lifecycle::removed(&key.name)).unwrap_or_default();
+            return known.map(|_| node_lifecycle::plan_deleted_node(&key.name)).unwrap_or_default();
         };
         let (mut heartbeat, grace) = (self.heartbeats.lock().remove(&key.name), self.config.grace_of(&node));
         if let Some((heartbeat, (renew_time, seen))) = heartbeat.as_mut().zip(renewal) {
@@ -177,7 +178,7 @@ impl Controller for NodeLifecycleController {
             let mut checks = self.checks.lock();
             if !checks.is_overdue(beat.seen, grace) || !is_confirmed {
                 plan.requeue(checks.requeue_after(beat.seen, grace, now));
-                if checks.start(beat.seen, grace, now) {
+                if checks.start_check_if_due(beat.seen, grace, now) {
                     self.check_leases(now);
                 }
             }
@@ -196,8 +197,8 @@ impl NodeLifecycleController {
         let (leases, checks, grace) = (self.caches.leases.clone(), self.checks.clone(), self.config.grace);
         let started = tokio::time::Instant::now();
         tokio::spawn(async move {
-            leases.catch_up_if_responsive(OUTAGE_THRESHOLD).await;
-            checks.lock().finish(now, started.elapsed(), grace);
+            leases.refresh_if_responsive(OUTAGE_THRESHOLD).await;
+            checks.lock().finish_check(now, started.elapsed(), grace);
         });
     }
 
@@ -209,7 +210,12 @@ impl NodeLifecycleController {
             Some(None) => EvictionPermit::AllNodesUnready,
             Some(Some(_)) if !needs_eviction_permit(node) => EvictionPermit::Later(None),
             Some(Some(zone)) => {
-                return self.limiter.lock().request_permit(&zone_of(node), node.name(), self.rates.of(zone), now);
+                return self.limiter.lock().request_permit(
+                    &zone_of(node),
+                    node.name(),
+                    self.rates.rate_for_zone(zone),
+                    now,
+                );
             }
         };
         self.limiter.lock().cancel_request(node.name());
@@ -264,7 +270,7 @@ mod tests {
         enqueue_unready_nodes(&mut nodes, work.clone());
         let woken = |name: &str, ready: &str| {
             nodes.dispatch(&Change::Updated { old: node(name, "Unknown"), new: node(name, ready) });
-            work.queue.held_keys()
+            work.queue.backlog_len()
         };
         assert_eq!(["a", "b", "c"].map(|name| woken(name, "Unknown")), [Some(0); 3]);
         assert_eq!(woken("a", "True"), Some(2));

@@ -5,12 +5,12 @@ use controllers::meta::Meta;
 use controllers::node_ttl;
 use parking_lot::Mutex;
 
-use super::{Built, Setup, from_fn};
+use super::{Built, Setup, from_plan_fn};
 
 const WORKERS: usize = 5;
 
 pub fn build(setup: &mut Setup) -> Built {
-    let work = setup.work("ttlcontroller");
+    let work = setup.work_queue("ttlcontroller");
     let (queue, nodes, previous) = (work.clone(), setup.caches.nodes.clone(), Mutex::new(Vec::new()));
     setup.informers.nodes.on_change(move |change| {
         let (node, suitable, mut previous) = (change.object(), node_ttl::suitable_ttls(nodes.count()), previous.lock());
@@ -22,5 +22,5 @@ pub fn build(setup: &mut Setup) -> Built {
         }
     });
     let nodes = setup.caches.nodes.clone();
-    from_fn(work, WORKERS, move |key, _now| Some(node_ttl::plan(&*nodes.get(key)?, nodes.count())))
+    from_plan_fn(work, WORKERS, move |key, _now| Some(node_ttl::plan(&*nodes.get(key)?, nodes.count())))
 }

@@ -9,7 +9,7 @@ use features::Gate;
 use jiff::Timestamp;
 use k8s_openapi::api::certificates::v1::ClusterTrustBundle;
 
-use super::{Built, Setup, built, from_fn};
+use super::{Built, Setup, built, from_plan_fn};
 use crate::informers::Cache;
 use crate::work::Controller;
 
@@ -22,7 +22,7 @@ struct Publisher {
 }
 
 pub fn publisher(setup: &mut Setup) -> Built {
-    let work = setup.work("ca_cert_publisher_cluster_trust_bundles");
+    let work = setup.work_queue("ca_cert_publisher_cluster_trust_bundles");
     let pem = setup.flags.root_ca.clone().unwrap_or_default();
     if setup.flags.features().is_on(Gate::ClusterTrustBundle) && !pem.is_empty() {
         let queue = work.clone();
@@ -43,13 +43,13 @@ impl Controller for Publisher {
         if !self.bundles.is_served() {
             return Plan { requeue_after: Some(DISCOVERY_RECHECK), ..Plan::default() };
         }
-        pod_certificates::publish(&self.pem, &self.bundles.list())
+        pod_certificates::publish_trust_bundle(&self.pem, &self.bundles.list())
     }
 }
 
 pub fn cleaner(setup: &mut Setup) -> Built {
-    let work = setup.work("podcertificaterequest_cleaner");
+    let work = setup.work_queue("podcertificaterequest_cleaner");
     work.enqueue_on_change(&mut setup.informers.certificate_requests);
     let requests = setup.caches.certificate_requests.clone();
-    from_fn(work, 1, move |key, now| Some(pod_certificates::clean(&*requests.get(key)?, now)))
+    from_plan_fn(work, 1, move |key, now| Some(pod_certificates::delete_if_old(&*requests.get(key)?, now)))
 }

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use client::{Change, Key};
 use controllers::meta::Meta;
-use controllers::pod_gc::{self, Observed, QUARANTINE};
+use controllers::pod_gc::{self, ObservedState, QUARANTINE};
 use controllers::{Failure, Plan, pods};
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::Pod;
@@ -31,7 +31,7 @@ struct PodGcController {
 }
 
 pub fn build(setup: &mut Setup) -> Built {
-    let work = setup.work("podgc");
+    let work = setup.work_queue("podgc");
     let finished_or_terminating =
         Index::new(&mut setup.informers.pods, |pod| (pod.deleting() || pods::is_terminal(pod)).then(String::new));
     let (queue, nodes) = (work.clone(), setup.caches.nodes.clone());
@@ -68,8 +68,8 @@ pub fn build(setup: &mut Setup) -> Built {
 impl Controller for PodGcController {
     fn plan(&self, _key: &Key, _failure: Option<&Failure>, now: Timestamp) -> Plan {
         let all = self.candidates();
-        let missing = self.track_missing(&all, now);
-        let observed = Observed {
+        let missing = self.track_missing_nodes(&all, now);
+        let observed = ObservedState {
             pods: &all,
             node: &|name| self.caches.nodes.get(&Key::new("", name)),
             is_quarantine_over: &|name| {
@@ -91,7 +91,7 @@ impl PodGcController {
     /// Returns the pods that a plan could delete: finished and terminating ones, and those on unknown nodes.
     fn candidates(&self) -> Vec<Arc<Pod>> {
         let unknown =
-            self.by_node.names().into_iter().filter(|node| self.caches.nodes.get(&Key::new("", node)).is_none());
+            self.by_node.bucket_keys().into_iter().filter(|node| self.caches.nodes.get(&Key::new("", node)).is_none());
         let mut all = self.finished_or_terminating.get("");
         all.extend(unknown.flat_map(|node| self.by_node.get(&node)));
         all.sort_by(|a, b| a.uid().cmp(b.uid()));
@@ -99,7 +99,7 @@ impl PodGcController {
         all
     }
 
-    fn track_missing(&self, all: &[Arc<Pod>], now: Timestamp) -> HashMap<String, Timestamp> {
+    fn track_missing_nodes(&self, all: &[Arc<Pod>], now: Timestamp) -> HashMap<String, Timestamp> {
         let mut missing = self.missing.lock();
         let known = |name: &str| name.is_empty() || self.caches.nodes.get(&Key::new("", name)).is_some();
         let named: HashMap<String, Timestamp> = all

@@ -16,7 +16,7 @@ use k8s_openapi::api::core::v1::{PersistentVolumeClaim, Pod};
 use k8s_openapi::api::storage::v1::VolumeAttributesClass;
 use parking_lot::Mutex;
 
-use super::{Built, Setup, built, from_fn};
+use super::{Built, Setup, built, from_plan_fn};
 use crate::index::Index;
 use crate::informers::{Cache, Object, Source};
 use crate::work::{Controller, WorkQueue, is_unused};
@@ -30,8 +30,8 @@ struct PvcProtectionController {
     sets_unused_condition: bool,
 }
 
-pub fn claims(setup: &mut Setup) -> Built {
-    let work = setup.work("pvcprotection");
+pub fn build_for_pvcs(setup: &mut Setup) -> Built {
+    let work = setup.work_queue("pvcprotection");
     work.enqueue_on_change(&mut setup.informers.claims);
     let sets_unused_condition = setup.flags.features().is_on(Gate::PersistentVolumeClaimUnusedSinceTime);
     let (claims, queue) = (setup.caches.claims.clone(), work.clone());
@@ -42,7 +42,7 @@ pub fn claims(setup: &mut Setup) -> Built {
             Change::Updated { old, new } if old.uid() != new.uid() => Some(old),
             _ => None,
         };
-        for name in replaced.into_iter().chain([pod]).flat_map(|pod| protection::claims(pod)) {
+        for name in replaced.into_iter().chain([pod]).flat_map(|pod| protection::pvc_names(pod)) {
             let key = Key { namespace: pod.namespace().to_owned(), name };
             if claims.get(&key).is_some_and(|claim| sets_unused_condition || claim.deleting()) {
                 queue.add(key);
@@ -68,15 +68,15 @@ impl Controller for PvcProtectionController {
             return Plan::default();
         };
         let pods = self.pods.get(&key.to_string());
-        let plan = protection::claim(&claim, &pods, now);
+        let plan = protection::plan_pvc(&claim, &pods, now);
         match (plan.is_empty(), self.sets_unused_condition) {
             (false, _) => plan,
             (true, true) => unused::plan(&claim, &pods, now),
-            (true, false) => unused::remove(&claim),
+            (true, false) => unused::remove_condition(&claim),
         }
     }
 
-    fn confirm(&self, key: &Key, plan: &Plan, client: &Client) -> Option<BoxFuture<'static, bool>> {
+    fn confirm_plan(&self, key: &Key, plan: &Plan, client: &Client) -> Option<BoxFuture<'static, bool>> {
         let claim = self.claims.get(key).filter(|_| plan.removes_finalizer())?;
         if self.confirmed_unused.lock().get(key).is_some_and(|uid| uid == claim.uid()) {
             return None;
@@ -88,7 +88,7 @@ impl Controller for PvcProtectionController {
             (Api::namespaced(client.clone(), &key.namespace), key.clone(), self.confirmed_unused.clone());
         Some(Box::pin(async move {
             let holds = |pod: &Pod| {
-                for named in protection::claims(pod).map(|name| Key::new(&key.namespace, &name)) {
+                for named in protection::pvc_names(pod).map(|name| Key::new(&key.namespace, &name)) {
                     if free.get(&named).is_some_and(|claim| protection::uses_pvc(pod, claim)) {
                         free.remove(&named);
                     }
@@ -104,8 +104,8 @@ impl Controller for PvcProtectionController {
     }
 }
 
-pub fn pod_groups(setup: &mut Setup) -> Built {
-    let work = setup.work("podgroupprotection");
+pub fn build_for_pod_groups(setup: &mut Setup) -> Built {
+    let work = setup.work_queue("podgroupprotection");
     work.enqueue_on_change(&mut setup.informers.pod_groups);
     let (groups, queue) = (setup.caches.pod_groups.clone(), work.clone());
     setup.informers.pods.on_change(move |change| {
@@ -115,29 +115,29 @@ pub fn pod_groups(setup: &mut Setup) -> Built {
             .for_each(|key| queue.add(key));
     });
     let (groups, pods) = (setup.caches.pod_groups.clone(), setup.caches.pods.clone());
-    from_fn(work, 2, move |key, now| {
+    from_plan_fn(work, 2, move |key, now| {
         let group = groups.get(key)?;
         let pods = if group.deleting() { pods.list_in(&key.namespace) } else { Vec::new() };
-        Some(protection::pod_group(&group, &pods, now))
+        Some(protection::plan_pod_group(&group, &pods, now))
     })
 }
 
-pub fn volumes(setup: &mut Setup) -> Built {
-    let work = setup.work("pvprotection");
+pub fn build_for_pvs(setup: &mut Setup) -> Built {
+    let work = setup.work_queue("pvprotection");
     work.enqueue_on_change(&mut setup.informers.volumes);
     let volumes = setup.caches.volumes.clone();
-    from_fn(work, 1, move |key, now| Some(protection::volume(&*volumes.get(key)?, now)))
+    from_plan_fn(work, 1, move |key, now| Some(protection::plan_pv(&*volumes.get(key)?, now)))
 }
 
-pub fn attributes_classes(setup: &mut Setup) -> Built {
-    let work = setup.work("vacprotection");
+pub fn build_for_attributes_classes(setup: &mut Setup) -> Built {
+    let work = setup.work_queue("vacprotection");
     work.enqueue_on_change(&mut setup.informers.attributes_classes);
     let classes = setup.caches.attributes_classes.clone();
     enqueue_terminating(&mut setup.informers.volumes, &classes, &work);
     enqueue_terminating(&mut setup.informers.claims, &classes, &work);
     let (volumes, claims) = (setup.caches.volumes.clone(), setup.caches.claims.clone());
-    from_fn(work, 1, move |key, now| {
-        Some(protection::attributes_class(&*classes.get(key)?, &volumes.list(), &claims.list(), now))
+    from_plan_fn(work, 1, move |key, now| {
+        Some(protection::plan_attributes_class(&*classes.get(key)?, &volumes.list(), &claims.list(), now))
     })
 }
 

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use client::Key;
 use controllers::meta::Meta;
 use controllers::metrics::REPLICA_SET_SKIPS;
-use controllers::replica_set::{self, Observed};
+use controllers::replica_set::{self, ObservedState};
 use controllers::{Failure, Plan};
 use jiff::Timestamp;
 use k8s_openapi::api::apps::v1::ReplicaSet;
@@ -22,7 +22,7 @@ struct ReplicaSetController {
 }
 
 pub fn build(setup: &mut Setup) -> Built {
-    let work = setup.work("replicaset");
+    let work = setup.work_queue("replicaset");
     work.enqueue_on_change(&mut setup.informers.replica_sets);
     work.enqueue_owner::<ReplicaSet, Pod>(&mut setup.informers.pods);
     let labels = setup.indexes.labels.clone();
@@ -36,7 +36,7 @@ pub fn build(setup: &mut Setup) -> Built {
 impl Controller for ReplicaSetController {
     fn plan(&self, key: &Key, failure: Option<&Failure>, now: Timestamp) -> Plan {
         let Some(set) = self.sets.get(key) else { return Plan::default() };
-        let pods = self.indexes.pods.candidates(set.uid(), &key.namespace);
+        let pods = self.indexes.pods.owned_and_orphans(set.uid(), &key.namespace);
         // The pods of sibling ReplicaSets are needed only to rank pods for a scale-down.
         let shrinks = pods.len() > usize::try_from(set.spec.replicas.unwrap_or(1)).unwrap_or(0);
         let related: Vec<Arc<Pod>> = match set.controller().filter(|_| shrinks) {
@@ -46,6 +46,6 @@ impl Controller for ReplicaSetController {
             }
             None => self.indexes.pods.of(set.uid()),
         };
-        replica_set::plan(&Observed { set: &set, pods: &pods, related: &related, failure }, now)
+        replica_set::plan(&ObservedState { set: &set, pods: &pods, related: &related, failure }, now)
     }
 }

@@ -2,7 +2,7 @@
 
 use client::Key;
 use controllers::meta::Meta;
-use controllers::replication_controller::{self, Observed};
+use controllers::replication_controller::{self, ObservedState};
 use controllers::selector::Labels;
 use controllers::{Failure, Plan, selector};
 use jiff::Timestamp;
@@ -19,7 +19,7 @@ struct ReplicationManager {
 }
 
 pub fn build(setup: &mut Setup) -> Built {
-    let work = setup.work("replicationmanager");
+    let work = setup.work_queue("replicationmanager");
     work.enqueue_on_change(&mut setup.informers.replication_controllers);
     work.enqueue_owner::<ReplicationController, Pod>(&mut setup.informers.pods);
     let selects = |controller: &ReplicationController, labels: Option<&Labels>| {
@@ -37,7 +37,7 @@ pub fn build(setup: &mut Setup) -> Built {
 impl Controller for ReplicationManager {
     fn plan(&self, key: &Key, failure: Option<&Failure>, now: Timestamp) -> Plan {
         let Some(controller) = self.controllers.get(key) else { return Plan::default() };
-        let pods = self.indexes.pods.candidates(controller.uid(), &key.namespace);
-        replication_controller::plan(&Observed { controller: &controller, pods: &pods, failure }, now)
+        let pods = self.indexes.pods.owned_and_orphans(controller.uid(), &key.namespace);
+        replication_controller::plan(&ObservedState { controller: &controller, pods: &pods, failure }, now)
     }
 }

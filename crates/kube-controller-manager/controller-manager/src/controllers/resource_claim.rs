@@ -8,7 +8,7 @@ use controllers::{Plan, pods};
 use k8s_openapi::api::core::v1::Pod;
 use k8s_openapi::api::resource::v1::ResourceClaim;
 
-use super::{Built, Setup, from_fn};
+use super::{Built, Setup, from_plan_fn};
 use crate::index::Index;
 use crate::informers::Caches;
 use crate::work::owner_key;
@@ -21,7 +21,7 @@ fn pod_key(namespace: &str, name: &str) -> Key {
 }
 
 pub fn build(setup: &mut Setup) -> Built {
-    let work = setup.work("resource_claim");
+    let work = setup.work_queue("resource_claim");
     let owned = Index::new(&mut setup.informers.device_claims, |claim| Some(claim.controller()?.uid.clone()));
     let users = Index::new(&mut setup.informers.pods, |pod| entries(pod).next().map(|_| pod.namespace().to_owned()));
     let (queue, by_owner) = (work.clone(), owned.clone());
@@ -55,7 +55,7 @@ pub fn build(setup: &mut Setup) -> Built {
         waiting.get(change.object().namespace()).iter().for_each(|pod| queue.add(pod_key(pod.namespace(), pod.name())));
     });
     let caches = setup.caches.clone();
-    from_fn(work, setup.flags.concurrent_resourceclaim_syncs.into(), move |key, _now| {
+    from_plan_fn(work, setup.flags.concurrent_resourceclaim_syncs.into(), move |key, _now| {
         plan(&caches, &owned, &users, key)
     })
 }
@@ -69,10 +69,10 @@ fn plan(caches: &Caches, owned: &Index<ResourceClaim>, users: &Index<Pod>, key: 
         let pod = pod(name)?;
         let template = |name: &str| caches.claim_templates.get(&in_namespace(name));
         let observed = PodContext { owned: &owned.get(pod.uid()), claim: &claim, template: &template };
-        return Some(resource_claim::pod(&pod, &observed));
+        return Some(resource_claim::plan_pod(&pod, &observed));
     }
     let waits =
         |pod: &Pod| pods::node_name(pod).is_empty() && !is_done(pod) && claims_of(pod).any(|name| name == key.name);
     let is_awaited = || users.get(&key.namespace).iter().any(|pod| waits(pod));
-    Some(resource_claim::claim(&*claim(&key.name)?, &ClaimContext { pod: &pod, is_awaited: &is_awaited }))
+    Some(resource_claim::plan_claim(&*claim(&key.name)?, &ClaimContext { pod: &pod, is_awaited: &is_awaited }))
 }

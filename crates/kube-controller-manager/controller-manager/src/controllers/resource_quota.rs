@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use client::{Change, Key};
 use controllers::meta::Meta as _;
-use controllers::resource_quota::{self, DEVICE_CLAIMS, Observed, Subject};
+use controllers::resource_quota::{self, DEVICE_CLAIMS, Observed, QuotaObject};
 use controllers::{Failure, Plan};
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::ResourceQuota;
@@ -59,7 +59,7 @@ impl QuotaQueue {
 }
 
 pub fn build(setup: &mut Setup) -> Built {
-    let work = QuotaQueue { work: setup.work("resourcequota_primary"), recalculated: Arc::default() };
+    let work = QuotaQueue { work: setup.work_queue("resourcequota_primary"), recalculated: Arc::default() };
     let queue = work.clone();
     setup.informers.resource_quotas.on_change(move |change| {
         let quota = change.object();
@@ -71,13 +71,13 @@ pub fn build(setup: &mut Setup) -> Built {
         }
     });
     let quotas = &setup.caches.resource_quotas;
-    watch_usage(&mut setup.informers.pods, "pods", quotas, &work, |pod| Subject::Pod(Cow::Borrowed(pod)));
-    watch_usage(&mut setup.informers.services, "services", quotas, &work, |s| Subject::Service(Cow::Borrowed(s)));
+    watch_usage(&mut setup.informers.pods, "pods", quotas, &work, |pod| QuotaObject::Pod(Cow::Borrowed(pod)));
+    watch_usage(&mut setup.informers.services, "services", quotas, &work, |s| QuotaObject::Service(Cow::Borrowed(s)));
     watch_usage(&mut setup.informers.claims, "persistentvolumeclaims", quotas, &work, |c| {
-        Subject::Claim(Cow::Borrowed(c))
+        QuotaObject::Claim(Cow::Borrowed(c))
     });
     watch_usage(&mut setup.informers.device_claims, DEVICE_CLAIMS, quotas, &work, |c| {
-        Subject::DeviceClaim(Cow::Borrowed(c), Default::default())
+        QuotaObject::DeviceClaim(Cow::Borrowed(c), Default::default())
     });
     let (all, queue) = (quotas.clone(), work.clone());
     setup.informers.device_classes.on_change(move |_| enqueue_affected(&all.list(), DEVICE_CLAIMS, &queue));
@@ -101,7 +101,7 @@ fn watch_usage<K: Object>(
     resource: &'static str,
     quotas: &Cache<ResourceQuota>,
     work: &QuotaQueue,
-    subject: fn(&K) -> Subject<'_>,
+    subject: fn(&K) -> QuotaObject<'_>,
 ) {
     let (quotas, work) = (quotas.clone(), work.clone());
     source.on_change(move |change| {
@@ -112,7 +112,7 @@ fn watch_usage<K: Object>(
     });
 }
 
-fn changes_usage<K>(change: &Change<K>, quotas: &[Arc<ResourceQuota>], subject: fn(&K) -> Subject<'_>) -> bool {
+fn changes_usage<K>(change: &Change<K>, quotas: &[Arc<ResourceQuota>], subject: fn(&K) -> QuotaObject<'_>) -> bool {
     match change {
         Change::Added(_) => false,
         Change::Deleted(_) => true,
@@ -127,7 +127,7 @@ fn enqueue_affected(quotas: &[Arc<ResourceQuota>], resource: &str, work: &QuotaQ
     // A quota with new limits may be writing its first count, which still includes the deleted object.
     let concerned = quotas
         .iter()
-        .filter(|quota| resource_quota::concerns(quota, resource) || resource_quota::has_new_limits(quota));
+        .filter(|quota| resource_quota::limits_resource(quota, resource) || resource_quota::has_new_limits(quota));
     concerned.for_each(|quota| work.add(Key::of(quota.as_ref())));
 }
 
@@ -188,7 +188,7 @@ mod tests {
         let change = Change::Updated { old: Arc::new(pod(None)), new: Arc::new(pod(Some(60))) };
         let is_woken = |scope: &str| {
             let quota: ResourceQuota = from_value(json!({"spec": {"scopes": [scope]}})).expect("a quota");
-            changes_usage::<Pod>(&change, &[Arc::new(quota)], |pod| Subject::Pod(Cow::Borrowed(pod)))
+            changes_usage::<Pod>(&change, &[Arc::new(quota)], |pod| QuotaObject::Pod(Cow::Borrowed(pod)))
         };
         assert_eq!(["Terminating", "NotTerminating", "BestEffort"].map(is_woken), [true, true, false]);
     }

@@ -17,7 +17,7 @@ struct RootCaController {
 }
 
 pub fn build(setup: &mut Setup) -> Built {
-    let work = setup.work("root_ca_cert_publisher");
+    let work = setup.work_queue("root_ca_cert_publisher");
     work.enqueue_on_change(&mut setup.informers.namespaces);
     let queue = work.clone();
     setup.informers.config_maps.on_change(move |change| queue.add(Key::new("", change.object().namespace())));

@@ -6,7 +6,7 @@ use client::Key;
 use controllers::meta::Meta;
 use controllers::service_account_token::{self, Claims, Issuer};
 
-use super::{Built, Setup, from_fn};
+use super::{Built, Setup, from_plan_fn};
 use crate::signer::Signer;
 
 struct TokenIssuer {
@@ -26,7 +26,7 @@ impl Issuer for TokenIssuer {
 }
 
 pub fn build(setup: &mut Setup) -> Built {
-    let work = setup.work("serviceaccount_tokens_secret");
+    let work = setup.work_queue("serviceaccount_tokens_secret");
     let root_ca = setup.flags.root_ca.clone();
     let issuer = setup.flags.signer.clone().map(|signer| TokenIssuer { signer, root_ca });
     if issuer.is_some() {
@@ -41,7 +41,7 @@ pub fn build(setup: &mut Setup) -> Built {
         tracing::warn!("\"serviceaccount-token-controller\" is disabled because there is no private key");
     }
     let (secrets, accounts) = (setup.caches.token_secrets.clone(), setup.caches.service_accounts.clone());
-    let controller = from_fn(work, setup.flags.concurrent_serviceaccount_token_syncs, move |key, _now| {
+    let controller = from_plan_fn(work, setup.flags.concurrent_serviceaccount_token_syncs, move |key, _now| {
         let issuer = issuer.as_ref()?;
         let Some(secret) = secrets.get(key) else {
             return Some(service_account_token::plan_deleted_secret(

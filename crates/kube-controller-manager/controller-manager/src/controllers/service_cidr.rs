@@ -4,7 +4,7 @@
 use client::kube::{Api, Client};
 use client::{Change, Key};
 use controllers::meta::Meta as _;
-use controllers::service_cidr::{self, Observed};
+use controllers::service_cidr::{self, ObservedState};
 use controllers::{Failure, Plan};
 use futures::future::BoxFuture;
 use jiff::Timestamp;
@@ -20,7 +20,7 @@ struct ServiceCidrController {
 }
 
 pub fn build(setup: &mut Setup) -> Built {
-    let work = setup.work("ipaddresses");
+    let work = setup.work_queue("ipaddresses");
     let enqueue_terminating = |ranges: &Cache<ServiceCIDR>, work: &WorkQueue| {
         ranges.list().iter().filter(|range| range.deleting()).for_each(|range| work.add(Key::of(range.as_ref())));
     };
@@ -46,10 +46,10 @@ impl Controller for ServiceCidrController {
     fn plan(&self, key: &Key, _failure: Option<&Failure>, now: Timestamp) -> Plan {
         let Some(range) = self.ranges.get(key) else { return Plan::default() };
         let (ranges, addresses) = (self.ranges.list(), self.addresses.list());
-        service_cidr::plan(&range, &Observed { ranges: &ranges, addresses: &addresses }, now)
+        service_cidr::plan(&range, &ObservedState { ranges: &ranges, addresses: &addresses }, now)
     }
 
-    fn confirm(&self, key: &Key, plan: &Plan, client: &Client) -> Option<BoxFuture<'static, bool>> {
+    fn confirm_plan(&self, key: &Key, plan: &Plan, client: &Client) -> Option<BoxFuture<'static, bool>> {
         let range = self.ranges.get(key).filter(|_| plan.removes_finalizer())?;
         Some(Box::pin(is_unused(Api::all(client.clone()), service_cidr::only_covered_by(&range, &self.ranges.list()))))
     }

@@ -37,7 +37,7 @@ struct StatefulSetController {
 }
 
 pub fn build(setup: &mut Setup) -> Built {
-    let work = setup.work("statefulset");
+    let work = setup.work_queue("statefulset");
     work.enqueue_on_change(&mut setup.informers.stateful_sets);
     work.enqueue_owner::<StatefulSet, Pod>(&mut setup.informers.pods);
     work.enqueue_owner::<StatefulSet, ControllerRevision>(&mut setup.informers.controller_revisions);
@@ -58,7 +58,7 @@ pub fn build(setup: &mut Setup) -> Built {
     });
     let honors_max_unavailable = setup.flags.feature_gates.is_on(crate::flags::MAX_UNAVAILABLE);
     let incoming = Index::new(&mut setup.informers.volumes, |volume| {
-        local_volumes::moves::reserved_name(volume).map(|(namespace, name)| Key::new(namespace, name).to_string())
+        local_volumes::moves::reserved_pvc_name(volume).map(|(namespace, name)| Key::new(namespace, name).to_string())
     });
     let controller = StatefulSetController {
         incoming,
@@ -84,8 +84,8 @@ impl Controller for StatefulSetController {
         let has_templates = set.spec.volume_claim_templates.is_some();
         let observed = Observed {
             set: &set,
-            pods: &self.indexes.pods.candidates(set.uid(), &key.namespace),
-            revisions: &self.indexes.revisions.candidates(set.uid(), &key.namespace),
+            pods: &self.indexes.pods.owned_and_orphans(set.uid(), &key.namespace),
+            revisions: &self.indexes.revisions.owned_and_orphans(set.uid(), &key.namespace),
             name_taken: &|name| self.caches.controller_revisions.get(&in_namespace(name)).is_some(),
             claims: &if has_templates { self.caches.claims.list_in(&key.namespace) } else { Vec::new() },
         };
@@ -107,7 +107,7 @@ impl Controller for StatefulSetController {
 
     /// Changing a PVC's owner can cause its deletion, so first check that the cached replica count and retention policy
     /// are current.
-    fn confirm(&self, key: &Key, _plan: &Plan, client: &Client) -> Option<BoxFuture<'static, bool>> {
+    fn confirm_plan(&self, key: &Key, _plan: &Plan, client: &Client) -> Option<BoxFuture<'static, bool>> {
         let set = self.unconfirmed.lock().remove(key)?;
         Some(Box::pin(has_current_spec(client.clone(), set)))
     }

@@ -4,14 +4,14 @@ use std::collections::HashMap;
 
 use client::{Change, Key};
 use controllers::pods;
-use controllers::taint_eviction::{self, Waiting};
+use controllers::taint_eviction::{self, TolerationPeriods};
 use k8s_openapi::api::core::v1::Node;
 use parking_lot::Mutex;
 
-use super::{Built, Setup, from_fn};
+use super::{Built, Setup, from_plan_fn};
 
 pub fn build(setup: &mut Setup) -> Built {
-    let work = setup.work("noexec_taint_node");
+    let work = setup.work_queue("noexec_taint_node");
     let queue = work.clone();
     setup.informers.nodes.on_change(move |change| {
         let matters = match change {
@@ -31,8 +31,8 @@ pub fn build(setup: &mut Setup) -> Built {
         }
     });
     let (nodes, pods_by_node) = (setup.caches.nodes.clone(), setup.indexes.pods_by_node.clone());
-    let waiting_by_node = Mutex::new(HashMap::<String, Waiting>::new());
-    from_fn(work, 4, move |key, now| {
+    let waiting_by_node = Mutex::new(HashMap::<String, TolerationPeriods>::new());
+    from_plan_fn(work, 4, move |key, now| {
         let mut waiting = waiting_by_node.lock().remove(&key.name).unwrap_or_default();
         let (node, pods) = (nodes.get(key)?, pods_by_node.get(&key.name));
         waiting.retain(|uid, _| pods.iter().any(|pod| pod.metadata.uid.as_deref() == Some(uid)));

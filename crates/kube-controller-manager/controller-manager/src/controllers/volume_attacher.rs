@@ -10,7 +10,9 @@ use client::Key;
 use client::kube::api::ListParams;
 use client::kube::{Api, Client};
 use controllers::meta::Meta;
-use controllers::volume::attach::{self, Cluster, DetachState, NodeAttachments, Observed, unique_name, volumes_of};
+use controllers::volume::attach::{
+    self, ClusterView, DetachState, NodeAttachments, ObservedState, unique_name, volumes_of,
+};
 use controllers::volume::metrics;
 use controllers::{Failure, Plan, pods};
 use futures::future::BoxFuture;
@@ -26,7 +28,7 @@ use crate::informers::{Caches, Object, Source};
 use crate::work::{Controller, WorkQueue};
 
 const NODE_KEYS: &str = "nodes";
-const VOLUME_KEYS: &str = "volumes";
+const VOLUME_KEY_NAMESPACE: &str = "volumes";
 /// How often to check an attachment whose PV is gone. Its deletion queues no volume.
 const ORPHAN_RECHECK_INTERVAL: Duration = Duration::from_secs(5);
 
@@ -57,7 +59,7 @@ struct AttachDetachController {
 }
 
 pub fn build(setup: &mut Setup) -> Built {
-    let (work, sources) = (setup.work("attachdetach"), &mut *setup.informers);
+    let (work, sources) = (setup.work_queue("attachdetach"), &mut *setup.informers);
     let state = VolumeState {
         caches: setup.caches.clone(),
         pods_by_node: Index::new(&mut sources.pods, |pod| {
@@ -67,8 +69,8 @@ pub fn build(setup: &mut Setup) -> Built {
         by_node: Index::new(&mut sources.attachments, |of| Some(of.spec.node_name.clone())),
         by_volume: Index::new(&mut sources.attachments, |of| of.spec.source.persistent_volume_name.clone()),
         by_unique_name: Index::new(&mut sources.volumes, unique_name),
-        inline_users: Index::new(&mut sources.pods, inline_names),
-        by_inline: Index::new(&mut sources.attachments, inline_name),
+        inline_users: Index::new(&mut sources.pods, inline_volume_names),
+        by_inline: Index::new(&mut sources.attachments, inline_volume_name),
         work: work.clone(),
     };
     let named = |name: &str| vec![name.to_owned()];
@@ -77,29 +79,29 @@ pub fn build(setup: &mut Setup) -> Built {
         if may_attach(pod) && state.by_node.count(pods::node_name(pod)) > 0 {
             state.work.add(Key::new(NODE_KEYS, pods::node_name(pod)));
         }
-        state.enqueue_volumes(inline_names(pod));
+        state.enqueue_volumes(inline_volume_names(pod));
         volumes_of(pod, state)
     });
     state.on_volume_change(&mut sources.claims, move |_, claim| named(volume_name(claim)));
     state.on_volume_change(&mut sources.volumes, move |_, volume| named(volume.name()));
     state.on_volume_change(&mut sources.drivers, |state, _| {
-        state.enqueue_volumes(state.inline_users.names());
+        state.enqueue_volumes(state.inline_users.bucket_keys());
         state.caches.volumes.list().iter().map(|of| of.name().to_owned()).collect()
     });
     state.on_volume_change(&mut sources.attachments, |state, of| {
         state.work.add(Key::new(NODE_KEYS, &of.spec.node_name));
-        state.enqueue_volumes(inline_name(of));
+        state.enqueue_volumes(inline_volume_name(of));
         Vec::from_iter(of.spec.source.persistent_volume_name.clone())
     });
     state.on_volume_change(&mut sources.nodes, |state, node| {
         state.work.add(Key::new(NODE_KEYS, node.name()));
         let pods = state.pods_on(node.name());
-        state.enqueue_volumes(pods.iter().flat_map(|pod| inline_names(pod)));
+        state.enqueue_volumes(pods.iter().flat_map(|pod| inline_volume_names(pod)));
         pods.iter().flat_map(|pod| volumes_of(pod, state)).collect()
     });
-    setup.samples.time_operation(&mut sources.attachments, metrics::attaching, |now| now.is_some());
-    setup.samples.time_operation(&mut sources.attachments, metrics::detaching, |now| now.is_none());
-    setup.samples.record_on_change(&mut sources.attachments, metrics::failures);
+    setup.samples.time_operation(&mut sources.attachments, metrics::attach_sample, |now| now.is_some());
+    setup.samples.time_operation(&mut sources.attachments, metrics::detach_sample, |now| now.is_none());
+    setup.samples.record_on_change(&mut sources.attachments, metrics::failure_samples);
     built(
         work,
         4,
@@ -113,14 +115,14 @@ pub fn build(setup: &mut Setup) -> Built {
 }
 
 fn may_attach(pod: &Pod) -> bool {
-    controllers::protection::claims(pod).next().is_some() || attach::inline_volumes(pod).next().is_some()
+    controllers::protection::pvc_names(pod).next().is_some() || attach::inline_volumes(pod).next().is_some()
 }
 
-fn inline_names(pod: &Pod) -> Vec<String> {
+fn inline_volume_names(pod: &Pod) -> Vec<String> {
     attach::inline_volumes(pod).filter_map(|volume| unique_name(&volume)).collect()
 }
 
-fn inline_name(of: &VolumeAttachment) -> Option<String> {
+fn inline_volume_name(of: &VolumeAttachment) -> Option<String> {
     attach::inline_source(of).and_then(|volume| unique_name(&volume))
 }
 
@@ -128,7 +130,7 @@ impl VolumeState {
     /// Queues volumes by their unique names, and the nodes to which they are attached as inline volumes.
     fn enqueue_volumes(&self, names: impl IntoIterator<Item = String>) {
         for name in names {
-            self.work.add(Key::new(VOLUME_KEYS, &name));
+            self.work.add(Key::new(VOLUME_KEY_NAMESPACE, &name));
             self.by_inline.get(&name).iter().for_each(|of| self.work.add(Key::new(NODE_KEYS, &of.spec.node_name)));
         }
     }
@@ -154,7 +156,7 @@ impl VolumeState {
     }
 }
 
-impl Cluster for VolumeState {
+impl ClusterView for VolumeState {
     fn node(&self, name: &str) -> Option<Arc<Node>> {
         self.caches.nodes.get(&Key::new("", name))
     }
@@ -178,7 +180,7 @@ impl Cluster for VolumeState {
 
 impl Controller for AttachDetachController {
     fn plan(&self, key: &Key, _failure: Option<&Failure>, now: Timestamp) -> Plan {
-        if &*key.namespace == VOLUME_KEYS {
+        if &*key.namespace == VOLUME_KEY_NAMESPACE {
             return self.plan_volume(&key.name, now);
         }
         let mut unneeded = self.unneeded.lock().remove(key).unwrap_or_default();
@@ -188,9 +190,9 @@ impl Controller for AttachDetachController {
             may_force: self.may_force,
         };
         let pods = self.state.pods_on(&key.name);
-        let plan = attach::node(&at, &self.state, &mut unneeded, now);
-        if !unneeded.forced().is_empty() {
-            self.forced.lock().insert(key.clone(), (unneeded.forced().to_vec(), pods));
+        let plan = attach::plan_node(&at, &self.state, &mut unneeded, now);
+        if !unneeded.forced_detaches().is_empty() {
+            self.forced.lock().insert(key.clone(), (unneeded.forced_detaches().to_vec(), pods));
         }
         if !unneeded.is_empty() {
             self.unneeded.lock().insert(key.clone(), unneeded);
@@ -198,7 +200,7 @@ impl Controller for AttachDetachController {
         plan
     }
 
-    fn confirm(&self, key: &Key, _plan: &Plan, client: &Client) -> Option<BoxFuture<'static, bool>> {
+    fn confirm_plan(&self, key: &Key, _plan: &Plan, client: &Client) -> Option<BoxFuture<'static, bool>> {
         let (attachments, pods) = self.forced.lock().remove(key)?;
         let (node, client) = (key.name.clone(), client.clone());
         Some(Box::pin(async move {
@@ -239,16 +241,16 @@ impl AttachDetachController {
             attachments.extend(state.by_volume.get(pv.name()));
         }
         users.sort_by(|a, b| (a.created(), a.name()).cmp(&(b.created(), b.name())));
-        let observed = Observed { volume: &volume, attachments: &attachments, users: &users };
-        let mut plan = attach::volume(&observed, state);
+        let observed = ObservedState { volume: &volume, attachments: &attachments, users: &users };
+        let mut plan = attach::plan_volume(&observed, state);
         if !plan.ops.is_empty() {
             // The disk may still be attached through a PV that has been deleted or replaced.
-            let names = state.by_node.names().into_iter().filter_map(|node| attach::attachment_on(name, &node));
+            let names = state.by_node.bucket_keys().into_iter().filter_map(|node| attach::attachment_on(name, &node));
             let orphans = names.filter(|name| attachments.iter().all(|of| of.name() != name));
             let mut all = Vec::from_iter(orphans.filter_map(|name| state.caches.attachments.get(&Key::new("", &name))));
             if !all.is_empty() {
                 all.extend_from_slice(&attachments);
-                plan = attach::volume(&Observed { attachments: &all, ..observed }, state);
+                plan = attach::plan_volume(&ObservedState { attachments: &all, ..observed }, state);
                 plan.requeue(ORPHAN_RECHECK_INTERVAL);
             }
         }

@@ -38,7 +38,7 @@ pub fn claim_key(volume: &PersistentVolume) -> Option<Key> {
 }
 
 pub fn build(setup: &mut Setup) -> Built {
-    let (work, sources) = (setup.work("claims"), &mut *setup.informers);
+    let (work, sources) = (setup.work_queue("claims"), &mut *setup.informers);
     let volumes = Index::new(&mut sources.volumes, |volume| [claim_key(volume).unwrap_or_default().to_string()]);
     let unbound = Index::new(&mut sources.claims, |claim| (!volumes::is_bound(claim)).then(String::new));
     let by_volume_name = Index::new(&mut sources.claims, |claim| [volumes::volume_name(claim).to_owned()]);
@@ -62,13 +62,13 @@ pub fn build(setup: &mut Setup) -> Built {
     let queue = work.clone();
     sources.pods.on_change(move |change| {
         if let Change::Added(pod) = change {
-            protection::claims(pod).for_each(|name| queue.add_after(Key::new(pod.namespace(), &name), EVENT_DELAY));
+            protection::pvc_names(pod).for_each(|name| queue.add_after(Key::new(pod.namespace(), &name), EVENT_DELAY));
         }
     });
-    setup.samples.time_operation(&mut setup.informers.claims, metrics::provisioning, |now| {
+    setup.samples.time_operation(&mut setup.informers.claims, metrics::provision_sample, |now| {
         now.is_some_and(api::volumes::is_bound)
     });
-    setup.samples.time_operation(&mut setup.informers.volumes, metrics::deleting, |now| now.is_none());
+    setup.samples.time_operation(&mut setup.informers.volumes, metrics::delete_sample, |now| now.is_none());
     built(
         work,
         1,
@@ -91,7 +91,7 @@ impl Controller for PersistentVolumeController {
             let (claim, node) = (claim.as_deref(), node.as_deref());
             let reclaim =
                 host_path::reclaim(&volume, claim).unwrap_or_else(|| local_reclaim::plan(&volume, claim, node));
-            let observed = moves::Observed {
+            let observed = moves::ObservedState {
                 claim,
                 node,
                 volume: &|name| volumes.get(&Key::new("", name)),
@@ -101,8 +101,8 @@ impl Controller for PersistentVolumeController {
         }
         let Some(found) = claims.get(key) else { return Plan::default() };
         let class = storage_classes.get(&Key::new("", volumes::class_of(&found)));
-        if let Some(class) = class.as_ref().filter(|class| limited::is_waiting(&found, class))
-            && let Some(refusal) = limited::refuse(&found, class, &nodes.list(), &volumes.list())
+        if let Some(class) = class.as_ref().filter(|class| limited::awaits_provisioning(&found, class))
+            && let Some(refusal) = limited::reject_if_no_space(&found, class, &nodes.list(), &volumes.list())
         {
             return refusal;
         }
@@ -119,7 +119,7 @@ impl Controller for PersistentVolumeController {
         )
     }
 
-    fn confirm(&self, key: &Key, _plan: &Plan, client: &Client) -> Option<BoxFuture<'static, bool>> {
+    fn confirm_plan(&self, key: &Key, _plan: &Plan, client: &Client) -> Option<BoxFuture<'static, bool>> {
         let volume = self.caches.volumes.get(key)?;
         host_path::directory_to_delete(&volume, self.caches.claims.get(&claim_key(&volume)?).as_deref())?;
         let client = client.clone();

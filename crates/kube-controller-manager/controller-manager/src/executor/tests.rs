@@ -118,8 +118,8 @@ async fn a_refused_independent_write_skips_only_its_object_and_dependents() {
     let ops = vec![
         Op { target: target("a"), ..Op::create(&Pod::default()) },
         patch("a"),
-        patch("b").after([target("d")]),
-        patch("c").after([target("a")]),
+        patch("b").depending_on([target("d")]),
+        patch("c").depending_on([target("a")]),
     ];
     assert!(executor.execute(&Plan { ops, ..Plan::default() }.all_independent()).await.error.is_some());
     assert_eq!(*log.lock(), ["POST /api/v1/pods", "PATCH /api/v1/pods/b"]);
@@ -128,8 +128,10 @@ async fn a_refused_independent_write_skips_only_its_object_and_dependents() {
 #[tokio::test(start_paused = true)]
 async fn a_plan_ends_with_the_term() {
     let ((executor, log), term) = (executor(usize::MAX, 403), CancellationToken::new());
-    let (executor, plan) =
-        (executor.with_rate(Some(Rate::new(1.0, 1))).until(term.clone(), Tenure::default()), creates(100));
+    let (executor, plan) = (
+        executor.with_rate(Some(RateLimiter::new(1.0, 1))).while_leading(term.clone(), LeadershipDeadline::default()),
+        creates(100),
+    );
     let resign = async {
         tokio::time::sleep(Duration::from_millis(2_500)).await;
         term.cancel();
@@ -148,14 +150,15 @@ async fn all_plans_together_have_a_bound_and_each_namespace_a_few_writes_of_its_
         std::future::pending::<Result<Response<Body>, Infallible>>()
     });
     let (executor, plan) = (Executor { client: Client::new(silent, "default"), ..executor(0, 403).0 }, creates(1));
-    let mut hanging = Box::pin(futures::future::join_all((0..2 * SHARED_WRITES).map(|_| executor.execute(&plan))));
+    let mut hanging =
+        Box::pin(futures::future::join_all((0..2 * MAX_CONCURRENT_WRITES).map(|_| executor.execute(&plan))));
     assert!(tokio::time::timeout(REQUEST_TIMEOUT / 4, &mut hanging).await.is_err());
-    assert_eq!(*sent.lock(), SHARED_WRITES + NAMESPACE_WRITES);
+    assert_eq!(*sent.lock(), MAX_CONCURRENT_WRITES + EXTRA_WRITES_PER_NAMESPACE);
     let mut elsewhere = creates(1);
     elsewhere.ops[0].target.namespace = Some("other".into());
-    let others = futures::future::join_all((0..SHARED_WRITES).map(|_| executor.execute(&elsewhere)));
+    let others = futures::future::join_all((0..MAX_CONCURRENT_WRITES).map(|_| executor.execute(&elsewhere)));
     assert!(tokio::time::timeout(REQUEST_TIMEOUT / 4, others).await.is_err());
-    assert_eq!(*sent.lock(), SHARED_WRITES + 2 * NAMESPACE_WRITES);
+    assert_eq!(*sent.lock(), MAX_CONCURRENT_WRITES + 2 * EXTRA_WRITES_PER_NAMESPACE);
 }
 
 #[tokio::test]

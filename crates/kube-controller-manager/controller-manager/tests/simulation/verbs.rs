@@ -32,7 +32,7 @@ pub struct Kind {
 /// The served resources, which are the same in every simulation.
 pub static TABLE: LazyLock<Table> = LazyLock::new(|| {
     let gated = api::resources::gated(Features::of(Version::LATEST));
-    let rows = Table::new(api::resources::all().into_iter().chain(api::resources::workloads()).chain(gated));
+    let rows = Table::new(api::resources::all().into_iter().chain(api::resources::workload_alpha_kinds()).chain(gated));
     // One row for each plural.
     let served = |row: &&Arc<Resource>| match &*row.plural {
         "events" => row.group.is_empty(),
@@ -93,7 +93,7 @@ impl Selection {
     pub fn takes(&self, kind: &Kind, object: &Value) -> bool {
         (self.namespace.is_empty() || self.namespace == meta::namespace(object))
             && (self.labels.is_everything() || self.labels.matches_by(|key| meta::label(object, key)))
-            && self.fields.matches(|field| kind.row.select(object, field))
+            && self.fields.matches(|field| kind.row.selectable_field_value(object, field))
     }
 }
 
@@ -262,7 +262,7 @@ fn check_preconditions(kind: &Kind, new: &Value, old: &Value) -> Result<(), ApiE
     let is_other = !uid.is_empty() && uid != meta::uid(old);
     let is_older = !matches!(version, "" | "0") && version != meta::resource_version(old);
     if is_other || is_older {
-        return Err(ApiError::stale(kind.row.group_resource(), meta::name(old)));
+        return Err(ApiError::resource_version_conflict(kind.row.group_resource(), meta::name(old)));
     }
     Ok(())
 }
@@ -337,7 +337,8 @@ fn grace(kind: &Kind, object: &Value, options: &Value) -> Result<i64, ApiError> 
 
 /// Whether an object that is marked for deletion can be removed.
 fn is_done(kind: &Kind, object: &Value) -> bool {
-    let held = kind.row.has(Sub::Finalize) && object["spec"]["finalizers"].as_array().is_some_and(|f| !f.is_empty());
+    let held = kind.row.has_subresource(Sub::Finalize)
+        && object["spec"]["finalizers"].as_array().is_some_and(|f| !f.is_empty());
     let grace = object["metadata"]["deletionGracePeriodSeconds"].as_i64().unwrap_or(0);
     grace == 0 && meta::finalizers(object).is_empty() && !held
 }

@@ -168,7 +168,7 @@ pub async fn controllers(world: Arc<World>, connection: Arc<Connection>, token: 
     }
     let (killed, stop) = (token.child_token(), token.child_token());
     let (first, second) = (manager(Connection::new(&world, &killed, world.rng.within(1..40))), manager(connection));
-    let Some(standby) = second.stand_by(&token).await else { return };
+    let Some(standby) = second.start_standby(&token).await else { return };
     let stopping = async {
         sleep(world.rng.millis(2_000..15_000)).await;
         stop.cancel();
@@ -176,7 +176,7 @@ pub async fn controllers(world: Arc<World>, connection: Arc<Connection>, token: 
     let stopped = killed.run_until_cancelled(futures::future::join(first.run(stop.clone()), stopping)).await;
     world.count(if stopped.is_some() { "leaders that handed over" } else { "leaders killed beside a standby" });
     killed.cancel();
-    standby.take_over(token).await;
+    standby.run_as_leader(token).await;
 }
 
 pub async fn schedulers(world: Arc<World>, connection: Arc<Connection>, token: CancellationToken) {

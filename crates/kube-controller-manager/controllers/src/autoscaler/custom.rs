@@ -9,7 +9,7 @@ use k8s_openapi::api::autoscaling::v2::{
 };
 use k8s_openapi::apimachinery::pkg::api::resource::Quantity as Text;
 
-use super::replicas::{MetricGoal, PodMetric, Tolerance, is_counted, is_ready, propose, scaled_replicas};
+use super::replicas::{MetricGoal, PodMetric, Tolerance, is_counted, is_ready, propose_replicas, scaled_replicas};
 use super::{Failed, HpaSync, Proposal, messages};
 use crate::meta::Meta;
 
@@ -61,7 +61,7 @@ impl HpaSync<'_> {
             }
             (_, Some(of), _, Values::One(value)) => {
                 let target = target_by_type(&of.target).ok_or_else(|| failed(messages::NO_TARGET.to_owned()))?;
-                let (replicas, ratio, current) = self.for_value(value, &target, current).map_err(failed)?;
+                let (replicas, ratio, current) = self.replicas_for_value(value, &target, current).map_err(failed)?;
                 let (described_object, metric_of) = (of.described_object.clone(), of.metric.clone());
                 let object = Some(ObjectMetricStatus { current, described_object, metric: metric_of });
                 let status = MetricStatus { type_: metric.type_.clone(), object, ..Default::default() };
@@ -72,7 +72,7 @@ impl HpaSync<'_> {
                 Ok(proposal(replicas, ratio, name, status))
             }
             (_, _, Some(of), Values::One(value)) => {
-                let (replicas, ratio, current) = self.for_value(value, &of.target, current).map_err(failed)?;
+                let (replicas, ratio, current) = self.replicas_for_value(value, &of.target, current).map_err(failed)?;
                 let external = Some(ExternalMetricStatus { current, metric: of.metric.clone() });
                 let status = MetricStatus { type_: metric.type_.clone(), external, ..Default::default() };
                 Ok(proposal(replicas, ratio, messages::external_metric_name(&of.metric), status))
@@ -96,12 +96,12 @@ impl HpaSync<'_> {
             PodMetric { value, request: 0, ready: is_ready(pod, None, None, self.now) }
         };
         let metrics: Vec<PodMetric> = self.observed.pods.iter().filter(|pod| is_counted(pod)).map(share).collect();
-        let (replicas, current_usage) = propose(current, &metrics, goal, self.tolerance())?;
+        let (replicas, current_usage) = propose_replicas(current, &metrics, goal, self.tolerance())?;
         Ok((replicas, current_usage.ratio(goal), i64::try_from(current_usage.average).unwrap_or(i64::MAX)))
     }
 
     /// Computes the replica count for a single-valued metric, whose target is either a total or an average per replica.
-    fn for_value(
+    fn replicas_for_value(
         &self,
         value: i64,
         target: &MetricTarget,
@@ -119,10 +119,10 @@ impl HpaSync<'_> {
         if current != 0 && !tolerance.contains(ratio) {
             self.require_pods().map_err(|why| format!("unable to calculate ready pods: {why}"))?;
         }
-        Ok((self.for_ratio(ratio, current, tolerance), ratio, value_status(value)))
+        Ok((self.replicas_for_ratio(ratio, current, tolerance), ratio, value_status(value)))
     }
 
-    fn for_ratio(&self, ratio: f64, current: i32, tolerance: Tolerance) -> i32 {
+    fn replicas_for_ratio(&self, ratio: f64, current: i32, tolerance: Tolerance) -> i32 {
         if current == 0 {
             return scaled_replicas(ratio, 1);
         }

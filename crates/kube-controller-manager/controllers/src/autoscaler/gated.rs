@@ -13,7 +13,7 @@ use super::HpaSync;
 
 const SCALED_TO_ZERO: &str = "ScaledToZero";
 /// How long to wait for the stored condition to reach the informer cache.
-const CONDITION_DELAY: Duration = Duration::from_secs(1);
+const CONDITION_CACHE_DELAY: Duration = Duration::from_secs(1);
 
 fn is_scaled_to_zero(hpa: &HorizontalPodAutoscaler) -> bool {
     let mut conditions = hpa.status.iter().flat_map(|status| status.conditions.iter().flatten());
@@ -33,7 +33,7 @@ impl HpaSync<'_> {
         }
         self.set_condition(SCALED_TO_ZERO, true, SCALED_TO_ZERO, "the HPA controller scaled the workload to zero");
         if !is_scaled_to_zero(self.hpa) {
-            self.plan.requeue(CONDITION_DELAY);
+            self.plan.requeue(CONDITION_CACHE_DELAY);
         }
         is_scaled_to_zero(self.hpa)
     }
@@ -72,7 +72,7 @@ mod tests {
     use features::{Features, Version};
     use serde_json::{Value, json};
 
-    use super::super::{CustomMetrics, Observed, Scale, ScaleHistory, Usage, Values, WarmUp, plan};
+    use super::super::{CpuWarmUp, CustomMetrics, Observed, Scale, ScaleHistory, Usage, Values, plan};
     use super::*;
     use crate::testing::{at, object, status};
 
@@ -101,7 +101,7 @@ mod tests {
                 usage: &Ok(Usage::new()),
                 custom: &CustomMetrics::from([(0, Ok(Values::One(jobs * 1000)))]),
                 tolerance: 0.1,
-                warm_up: WarmUp::default(),
+                warm_up: CpuWarmUp::default(),
                 selector: "app=web",
                 selecting_hpas: &[],
                 update_error: None,

@@ -29,7 +29,7 @@ mod resource;
 
 pub use behavior::ScaleHistory;
 pub use custom::{CustomMetrics, Values};
-use replicas::{Reading, Tolerance, WarmUp};
+use replicas::{CpuWarmUp, Tolerance, UsageSample};
 
 const FAILED_COMPUTE_REASON: &str = "FailedComputeMetricsReplicas";
 
@@ -43,7 +43,7 @@ pub struct Scale {
 }
 
 /// Resource usage by pod and container name, and then by resource.
-pub type Usage = BTreeMap<(String, String), BTreeMap<String, Reading>>;
+pub type Usage = BTreeMap<(String, String), BTreeMap<String, UsageSample>>;
 
 pub struct Observed<'a> {
     pub scale: &'a Scale,
@@ -53,7 +53,7 @@ pub struct Observed<'a> {
     pub usage: &'a Result<Usage, String>,
     pub custom: &'a CustomMetrics,
     pub tolerance: f64,
-    pub warm_up: WarmUp,
+    pub warm_up: CpuWarmUp,
     /// The label selector in the target's `scale` subresource.
     pub selector: &'a str,
     /// The HPAs that select any of these pods, as `namespace/name`.
@@ -63,7 +63,7 @@ pub struct Observed<'a> {
 }
 
 /// The plan, and the new replica count if it changes.
-pub struct Decision {
+pub struct ScalingDecision {
     pub plan: Plan,
     pub replicas: Option<i32>,
 }
@@ -97,11 +97,11 @@ pub fn plan(
     observed: &Observed,
     history: &mut ScaleHistory,
     now: Timestamp,
-) -> Decision {
+) -> ScalingDecision {
     let mut sync = HpaSync::new(features, hpa, observed, now);
     let message = "the HPA controller was able to get the target's current scale";
     sync.set_condition("AbleToScale", true, "SucceededGetScale", message);
-    let replicas = sync.decide(history);
+    let replicas = sync.decide_replicas(history);
     sync.finish(replicas)
 }
 
@@ -115,7 +115,7 @@ pub fn scale_unreadable(features: Features, hpa: &HorizontalPodAutoscaler, why: 
         usage,
         custom,
         tolerance: 0.0,
-        warm_up: WarmUp::default(),
+        warm_up: CpuWarmUp::default(),
         selector: "",
         selecting_hpas: &[],
         update_error: None,
@@ -155,7 +155,7 @@ impl<'a> HpaSync<'a> {
     }
 
     /// Returns the new replica count, or `None` to keep the current one.
-    fn decide(&mut self, history: &mut ScaleHistory) -> Option<i32> {
+    fn decide_replicas(&mut self, history: &mut ScaleHistory) -> Option<i32> {
         let current = self.observed.scale.wanted;
         let (least, most) = (self.spec.min_replicas.unwrap_or(1), self.spec.max_replicas);
         self.updated.status.get_or_insert_default().current_metrics = None;
@@ -277,7 +277,7 @@ impl<'a> HpaSync<'a> {
     fn record_computations(&mut self, all: &[Result<Proposal, Failed>], current: i32) {
         for (metric, outcome) in self.spec.metrics.iter().flatten().zip(all) {
             let (action, error) =
-                outcome.as_ref().map_or(("none", "internal"), |of| (action(current, of.replicas), "none"));
+                outcome.as_ref().map_or(("none", "internal"), |of| (action_label(current, of.replicas), "none"));
             self.plan.samples.push(
                 COMPUTATIONS.of(1).with("action", action).with("error", error).with("metric_type", &metric.type_),
             );
@@ -312,7 +312,7 @@ impl<'a> HpaSync<'a> {
         }
     }
 
-    fn finish(mut self, replicas: Option<i32>) -> Decision {
+    fn finish(mut self, replicas: Option<i32>) -> ScalingDecision {
         self.reset_scaled_to_zero(replicas);
         let scale = self.observed.scale;
         let status = self.updated.status.get_or_insert_default();
@@ -325,12 +325,12 @@ impl<'a> HpaSync<'a> {
         status.desired_replicas = replicas.unwrap_or(status.desired_replicas);
         status.observed_generation = self.hpa.metadata.generation;
         self.write_status();
-        Decision { plan: self.plan, replicas }
+        ScalingDecision { plan: self.plan, replicas }
     }
 }
 
 /// Returns the value of the `action` metric label.
-pub fn action(from: i32, to: i32) -> &'static str {
+pub fn action_label(from: i32, to: i32) -> &'static str {
     match to.cmp(&from) {
         Ordering::Greater => "scale_up",
         Ordering::Less => "scale_down",

@@ -11,13 +11,13 @@ use crate::pods;
 
 /// The periods after a pod's start in which its CPU usage is not representative.
 #[derive(Clone, Copy, Debug)]
-pub struct WarmUp {
+pub struct CpuWarmUp {
     pub period: Duration,
     /// A readiness change within this time of the pod's start is treated as its initial readiness.
     pub readiness_delay: Duration,
 }
 
-impl Default for WarmUp {
+impl Default for CpuWarmUp {
     fn default() -> Self {
         Self { period: Duration::from_secs(300), readiness_delay: Duration::from_secs(30) }
     }
@@ -25,7 +25,7 @@ impl Default for WarmUp {
 
 /// One usage sample, with the time and window of its measurement.
 #[derive(Clone, Copy, Debug, PartialEq)]
-pub struct Reading {
+pub struct UsageSample {
     pub value: f64,
     pub at: Timestamp,
     pub window: SignedDuration,
@@ -95,7 +95,7 @@ impl Tolerance {
 }
 
 /// Whether a pod counts as ready for this reading.
-pub(super) fn is_ready(pod: &Pod, reading: Option<Reading>, cpu: Option<WarmUp>, now: Timestamp) -> bool {
+pub(super) fn is_ready(pod: &Pod, reading: Option<UsageSample>, cpu: Option<CpuWarmUp>, now: Timestamp) -> bool {
     let started = pod.status.as_ref().and_then(|status| status.start_time.as_ref()).map(|time| time.0);
     let condition = pods::condition(pod, "Ready");
     let since = condition.and_then(|condition| condition.last_transition_time.as_ref()).map(|time| time.0);
@@ -116,7 +116,7 @@ pub(super) fn is_counted(pod: &Pod) -> bool {
 }
 
 /// Returns the replica count that brings the per-pod usage to the target, and the current usage of the ready pods.
-pub(super) fn propose(
+pub(super) fn propose_replicas(
     current: i32,
     metrics: &[PodMetric],
     goal: MetricGoal,
@@ -172,7 +172,7 @@ mod tests {
 
     fn check(current: i32, metrics: &[PodMetric], expected: i32) {
         assert_eq!(
-            propose(current, metrics, MetricGoal::Average(1000), TOLERANCE).expect("a proposal").0,
+            propose_replicas(current, metrics, MetricGoal::Average(1000), TOLERANCE).expect("a proposal").0,
             expected,
             "{metrics:?}"
         );
@@ -183,7 +183,7 @@ mod tests {
         check(2, &[share(Some(2.0), true), share(Some(2.0), true)], 4);
         check(2, &[share(Some(1.05), true), share(Some(1.05), true)], 2);
         check(4, &[share(Some(0.3), true); 4], 2);
-        assert!(propose(1, &[share(None, true)], MetricGoal::Average(1000), TOLERANCE).is_err());
+        assert!(propose_replicas(1, &[share(None, true)], MetricGoal::Average(1000), TOLERANCE).is_err());
     }
 
     #[test]
@@ -200,7 +200,9 @@ mod tests {
     fn a_utilization_is_whole_percent() {
         let replicas = |pods: usize, used: f64, request: i128, percent: i128| {
             let metrics = vec![PodMetric { value: Some(to_milli(used)), request, ready: true }; pods];
-            propose(2, &metrics, MetricGoal::Utilization(percent), TOLERANCE).ok().map(|(replicas, _)| replicas)
+            propose_replicas(2, &metrics, MetricGoal::Utilization(percent), TOLERANCE)
+                .ok()
+                .map(|(replicas, _)| replicas)
         };
         assert_eq!(replicas(3, 0.1, 100, 60), Some(5));
         assert_eq!(replicas(2, 1.009, 1000, 50), Some(4));

@@ -6,9 +6,9 @@ use k8s_openapi::api::autoscaling::v2::{
 };
 use k8s_openapi::api::core::v1::{Container, Pod};
 use registry::amounts::Amounts;
-use registry::pod_amounts::{self, Count};
+use registry::pod_amounts::{self, CountingMode};
 
-use super::replicas::{MetricGoal, PodMetric, Reading, is_counted, is_ready, propose, to_milli};
+use super::replicas::{MetricGoal, PodMetric, UsageSample, is_counted, is_ready, propose_replicas, to_milli};
 use super::{Failed, HpaSync, Proposal, Text, Usage, parse_quantity};
 use crate::meta::Meta;
 use crate::pods;
@@ -73,7 +73,7 @@ impl HpaSync<'_> {
                 ready: is_ready(pod, reading, (name == "cpu").then_some(self.observed.warm_up), self.now),
             });
         }
-        let (replicas, current_usage) = propose(current, &metrics, goal, self.tolerance())?;
+        let (replicas, current_usage) = propose_replicas(current, &metrics, goal, self.tolerance())?;
         let format = if name == "memory" { Format::BinarySi } else { Format::DecimalSi };
         let updated = MetricValueStatus {
             average_utilization: percent.map(|_| i32::try_from(current_usage.percent).unwrap_or(i32::MAX)),
@@ -87,17 +87,17 @@ impl HpaSync<'_> {
 }
 
 /// Returns the usage in milli-units of one container or of the whole pod, and one of the samples for its timestamp.
-fn pod_usage(usage: &Usage, pod: &Pod, resource: &str, container: Option<&str>) -> Option<(i128, Reading)> {
+fn pod_usage(usage: &Usage, pod: &Pod, resource: &str, container: Option<&str>) -> Option<(i128, UsageSample)> {
     let own = usage.range((pod.name().to_owned(), String::new())..).take_while(|((name, _), _)| name == pod.name());
     let own = own.filter(|((_, name), _)| container.is_none_or(|wanted| wanted == name));
-    let readings: Vec<Reading> = own.map(|(_, readings)| readings.get(resource).copied()).collect::<Option<_>>()?;
+    let readings: Vec<UsageSample> = own.map(|(_, readings)| readings.get(resource).copied()).collect::<Option<_>>()?;
     Some((readings.iter().map(|reading| to_milli(reading.value)).sum(), *readings.first()?))
 }
 
 pub(super) fn request(pod: &Pod, resource: &str, container: Option<&str>) -> Result<f64, String> {
     let of_pod = pod.spec.as_ref().and_then(|spec| spec.resources.as_ref()?.requests.as_ref());
     if of_pod.is_some_and(|requests| !requests.is_empty()) && container.is_none() {
-        let mut whole = pod_amounts::of(pod, Count::Asked).requests;
+        let mut whole = pod_amounts::pod_totals(pod, CountingMode::Asked).requests;
         whole.add(&Amounts::of(pod.spec.as_ref().and_then(|spec| spec.overhead.as_ref())));
         let asked = whole.get(resource).map(|asked| asked.as_f64());
         return asked.ok_or_else(|| format!("missing pod-level request for {resource} in Pod {}", pod.name()));

@@ -16,7 +16,7 @@ fn pod(name: &str) -> Arc<Pod> {
 }
 
 fn usage(cores: &[f64]) -> Usage {
-    let reading = |value: f64| Reading { value, at: at(NOW), window: jiff::SignedDuration::from_secs(15) };
+    let reading = |value: f64| UsageSample { value, at: at(NOW), window: jiff::SignedDuration::from_secs(15) };
     let one = |(at, value): (usize, &f64)| {
         ((format!("p{at}"), "c".to_owned()), BTreeMap::from([("cpu".to_owned(), reading(*value))]))
     };
@@ -32,11 +32,11 @@ fn autoscaler(spec: Value) -> HorizontalPodAutoscaler {
     object(json!({"metadata": {"name": "web", "generation": 2}, "spec": full, "status": before}))
 }
 
-fn run(spec: Value, replicas: i32, usage: Result<Usage, String>) -> Decision {
+fn run(spec: Value, replicas: i32, usage: Result<Usage, String>) -> ScalingDecision {
     run_with(spec, replicas, usage, &CustomMetrics::new())
 }
 
-fn run_with(spec: Value, replicas: i32, usage: Result<Usage, String>, custom: &CustomMetrics) -> Decision {
+fn run_with(spec: Value, replicas: i32, usage: Result<Usage, String>, custom: &CustomMetrics) -> ScalingDecision {
     run_changed(spec, replicas, usage, custom, |_| {})
 }
 
@@ -46,11 +46,11 @@ fn run_changed(
     usage: Result<Usage, String>,
     custom: &CustomMetrics,
     change: fn(&mut Observed),
-) -> Decision {
+) -> ScalingDecision {
     let pods: Vec<Arc<Pod>> = (0..replicas).map(|at| pod(&format!("p{at}"))).collect();
     let (scale, pods, usage) = (&Scale { wanted: replicas, current: replicas }, &pods, &usage);
     let mut observed = Observed {
-        warm_up: WarmUp::default(),
+        warm_up: CpuWarmUp::default(),
         scale,
         pods,
         usage,
@@ -66,7 +66,7 @@ fn run_changed(
     plan(Features::DEFAULT, &autoscaler(spec), &observed, &mut history, at(NOW))
 }
 
-fn condition(decision: &Decision, kind: &str) -> Value {
+fn condition(decision: &ScalingDecision, kind: &str) -> Value {
     let status = status(&decision.plan).expect("a status");
     let all = status["conditions"].as_array().expect("conditions").clone();
     all.into_iter().find(|condition| condition["type"] == kind).expect("said")
@@ -244,7 +244,7 @@ fn only_a_pod_that_is_said_not_to_be_ready_is_still_starting() {
     let counted = |ready: &str, since: i64| {
         let conditions = json!([{"type": "Ready", "status": ready, "lastTransitionTime": time(at(since))}]);
         let status = json!({"phase": "Running", "startTime": time(at(0)), "conditions": conditions});
-        replicas::is_ready(&object(json!({"status": status})), None, Some(WarmUp::default()), at(NOW))
+        replicas::is_ready(&object(json!({"status": status})), None, Some(CpuWarmUp::default()), at(NOW))
     };
     assert_eq!([counted("False", 29), counted("False", 30), counted("Unknown", 0)], [false, true, true]);
 }

@@ -29,7 +29,7 @@ fn is_external(entry: &ManagedFieldsEntry) -> bool {
 /// Whether another controller gave the Service a hostname, or an address outside `pool`.
 ///
 /// An address outside the pool is not enough: it may be left over from an earlier pool, and must then be replaced.
-pub(super) fn is_assigned(service: &Service, pool: &[super::Range]) -> bool {
+pub(super) fn is_assigned(service: &Service, pool: &[super::AddressRange]) -> bool {
     super::has_ingress(service)
         && service.metadata.managed_fields.iter().flatten().any(is_external)
         && !super::ingress(service).iter().any(|address| pool.iter().any(|range| range.contains(address)))
@@ -45,7 +45,7 @@ fn has_our_address(service: &Service) -> bool {
 }
 
 /// Returns an Event message if another controller keeps removing or replacing the Service's pool address.
-pub(super) fn reason_to_yield(service: &Service) -> Option<String> {
+pub(super) fn conflict_message(service: &Service) -> Option<String> {
     (assignment_count(service) >= MAX_ASSIGNMENTS && !has_our_address(service)).then(|| {
         format!("Another controller removed the built-in load balancer's address. To retry, remove the annotation {ASSIGNMENTS}")
     })
@@ -73,7 +73,7 @@ mod tests {
     use serde_json::Value;
 
     use super::*;
-    use crate::balancer::{Observed, Reserved, plan};
+    use crate::balancer::{ObservedState, ReservedIps, plan};
     use crate::plan::Verb;
     use crate::testing::object;
 
@@ -81,8 +81,8 @@ mod tests {
     fn writes(service: &mut Value) -> usize {
         let pool = ["10.0.0.1".parse().expect("a range")];
         let write = || {
-            let observed = Observed { service: &object(service.clone()), services: &[], pool: &pool };
-            let verb = plan(&observed, &mut Reserved::new()).ops.pop()?.verb;
+            let observed = ObservedState { service: &object(service.clone()), services: &[], pool: &pool };
+            let verb = plan(&observed, &mut ReservedIps::new()).ops.pop()?.verb;
             let Verb::Update { object: written, .. } = verb else { panic!("expected a status update") };
             service["metadata"] = written["metadata"].clone();
             Some(())
@@ -116,7 +116,7 @@ mod tests {
                 "spec": {"type": "LoadBalancer"}, "status": {"loadBalancer": {"ingress": ingress}},
             }));
             let pool = ["10.0.0.1".parse().expect("a range")];
-            let plan = plan(&Observed { service: &service, services: &[], pool: &pool }, &mut Reserved::new());
+            let plan = plan(&ObservedState { service: &service, services: &[], pool: &pool }, &mut ReservedIps::new());
             assert_eq!(plan.ops.is_empty(), is_kept, "{manager} {ingress}");
         }
     }

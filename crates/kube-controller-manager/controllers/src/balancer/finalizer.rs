@@ -3,7 +3,7 @@
 use k8s_openapi::api::core::v1::Service;
 use serde_json::json;
 
-use super::{Range, has_class, ingress, is_managed};
+use super::{AddressRange, has_class, ingress, is_managed};
 use crate::meta::Meta;
 use crate::plan::{Op, PatchType, Target, normal, reference};
 
@@ -12,16 +12,16 @@ const FINALIZER: &str = "service.kubernetes.io/load-balancer-cleanup";
 const OWNED_ANNOTATION: &str = "coxswain.io/load-balancer-finalizer";
 
 /// Whether this controller added the Service's finalizer. It must remove it even if it no longer has a pool.
-pub fn is_owned(service: &Service) -> bool {
+pub fn is_added_by_us(service: &Service) -> bool {
     service.annotation(OWNED_ANNOTATION).is_some()
 }
 
 /// Returns the write that adds or removes the finalizer, if one is due. Removing it also releases the address.
-pub fn update(service: &Service, pool: &[Range]) -> Option<Op> {
+pub fn update(service: &Service, pool: &[AddressRange]) -> Option<Op> {
     let is_pooled =
         !has_class(service) && ingress(service).iter().any(|ip| pool.iter().any(|range| range.contains(ip)));
     let (is_wanted, is_present) = (is_pooled && is_managed(service), service.has_finalizer(FINALIZER));
-    let is_due = if is_wanted { !is_present } else { is_owned(service) || (is_pooled && is_present) };
+    let is_due = if is_wanted { !is_present } else { is_added_by_us(service) || (is_pooled && is_present) };
     if !is_due {
         return None;
     }

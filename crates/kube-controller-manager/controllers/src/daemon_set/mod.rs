@@ -25,7 +25,7 @@ const BURST_REPLICAS: usize = 250;
 /// The maximum delay before a failed pod is replaced. The delay starts at 1 s and doubles.
 const MAX_FAILED_POD_BACKOFF: Duration = Duration::from_secs(15 * 60);
 
-pub struct Observed<'a> {
+pub struct ObservedState<'a> {
     pub set: &'a DaemonSet,
     pub nodes: &'a [Arc<Node>],
     /// The pods that the DaemonSet owns, and the orphans in its namespace.
@@ -35,22 +35,22 @@ pub struct Observed<'a> {
 }
 
 /// Pods by the node that they are bound or pinned to, oldest first.
-type ByNode<'a> = BTreeMap<String, Vec<&'a Arc<Pod>>>;
+type PodsByNode<'a> = BTreeMap<String, Vec<&'a Arc<Pod>>>;
 
 struct DaemonSetSync<'a> {
     set: &'a DaemonSet,
     nodes: &'a [Arc<Node>],
-    by_node: ByNode<'a>,
+    by_node: PodsByNode<'a>,
     hash: String,
     /// The number of nodes that should run a pod.
     desired: i32,
     now: jiff::Timestamp,
-    changes: Changes<'a>,
+    changes: PodChanges<'a>,
 }
 
 /// The nodes that need a new pod, and the pods to delete.
 #[derive(Default)]
-struct Changes<'a> {
+struct PodChanges<'a> {
     create: Vec<String>,
     delete: BTreeMap<String, &'a Arc<Pod>>,
 }
@@ -64,7 +64,7 @@ pub fn new_backoff() -> Backoff {
     Backoff::new(Duration::from_secs(1), MAX_FAILED_POD_BACKOFF)
 }
 
-pub fn plan(observed: &Observed, backoff: &mut Backoff, now: jiff::Timestamp) -> Plan {
+pub fn plan(observed: &ObservedState, backoff: &mut Backoff, now: jiff::Timestamp) -> Plan {
     let mut plan = Plan::default();
     let (set, spec) = (observed.set, &observed.set.spec);
     if selector::is_empty(&spec.selector) {
@@ -89,11 +89,11 @@ pub fn plan(observed: &Observed, backoff: &mut Backoff, now: jiff::Timestamp) ->
     let by_node = by_node(&claimed.owned);
     let desired = observed.nodes.iter().map(|node| i32::from(placement::eligibility(set, node).should_run)).sum();
     let mut sync =
-        DaemonSetSync { desired, set, nodes: observed.nodes, by_node, hash, now, changes: Changes::default() };
+        DaemonSetSync { desired, set, nodes: observed.nodes, by_node, hash, now, changes: PodChanges::default() };
     sync.write_status(&mut plan);
     pods::await_availability(&claimed.owned, sync.min_ready_seconds(), now, &mut plan);
     sync.sync_nodes(backoff, &mut plan);
-    sync.update();
+    sync.rolling_update();
     sync.write_changes(&mut plan);
     plan.ops.extend(clean_up(&history.owned, &current, &claimed.owned, spec.revision_history_limit.unwrap_or(10)));
     plan
@@ -112,7 +112,7 @@ fn clean_up(
         pods.iter().any(|pod| pod.label(revision::HASH_LABEL) == Some(revision::hash_of(revision)))
     };
     let kept: i32 = old.iter().map(|revision| i32::from(live(revision))).sum();
-    revision::clean_up(&old, &live, limit.saturating_sub(kept).max(0))
+    revision::prune_history(&old, &live, limit.saturating_sub(kept).max(0))
 }
 
 fn raise_collision_count(set: &DaemonSet, mut plan: Plan) -> Plan {
@@ -124,8 +124,8 @@ fn raise_collision_count(set: &DaemonSet, mut plan: Plan) -> Plan {
 }
 
 /// Groups pods by node, omitting finished pods that only wait for their finalizers.
-fn by_node(pods: &[Arc<Pod>]) -> ByNode<'_> {
-    let mut map = ByNode::new();
+fn by_node(pods: &[Arc<Pod>]) -> PodsByNode<'_> {
+    let mut map = PodsByNode::new();
     for pod in pods.iter().filter(|pod| !(pod.deleting() && pods::is_terminal(pod))) {
         map.entry(placement::target_node(pod)).or_default().push(pod);
     }
@@ -159,7 +159,7 @@ impl<'a> DaemonSetSync<'a> {
             if verdict.should_run && vacant {
                 self.changes.create.push(node.name().to_owned());
             } else if verdict.should_continue {
-                self.prune_node(node.name(), &pods, backoff, plan);
+                self.prune_node_pods(node.name(), &pods, backoff, plan);
             } else {
                 pods.iter().filter(|pod| !pod.deleting()).for_each(|pod| self.changes.delete(pod));
             }
@@ -172,7 +172,7 @@ impl<'a> DaemonSetSync<'a> {
         }
     }
 
-    fn prune_node(&mut self, node: &str, pods: &[&'a Arc<Pod>], backoff: &mut Backoff, plan: &mut Plan) {
+    fn prune_node_pods(&mut self, node: &str, pods: &[&'a Arc<Pod>], backoff: &mut Backoff, plan: &mut Plan) {
         let about = reference(self.set);
         let mut running = Vec::new();
         for pod in pods.iter().filter(|pod| !pod.deleting()) {
@@ -198,13 +198,13 @@ impl<'a> DaemonSetSync<'a> {
         if self.max_surge() == 0 {
             running.iter().skip(1).for_each(|pod| self.changes.delete(pod));
         } else {
-            self.prune_surge(&running);
+            self.prune_surge_pods(&running);
         }
     }
 
     /// Deletes a node's surplus pods during a surge. The node keeps one old and one new pod, until the new one is
     /// available or the old one is no longer ready.
-    fn prune_surge(&mut self, running: &[&'a Arc<Pod>]) {
+    fn prune_surge_pods(&mut self, running: &[&'a Arc<Pod>]) {
         let (new, old): (Vec<&Arc<Pod>>, Vec<&Arc<Pod>>) = running.iter().copied().partition(|pod| self.updated(pod));
         new.iter().skip(1).chain(old.iter().skip(1)).for_each(|pod| self.changes.delete(pod));
         if let (Some(new), Some(old)) = (new.first(), old.first())
@@ -255,7 +255,7 @@ impl<'a> DaemonSetSync<'a> {
     }
 }
 
-impl<'a> Changes<'a> {
+impl<'a> PodChanges<'a> {
     fn delete(&mut self, pod: &'a Arc<Pod>) {
         self.delete.insert(pod.name().to_owned(), pod);
     }

@@ -60,7 +60,7 @@ fn the_creation_order_rotates_among_nodes() {
         "spec": {"selector": {"matchLabels": {"a": "b"}}, "template": {"spec": plain()}},
     }));
     let nodes = ["a", "b", "c"].map(|name| Arc::new(object::<Node>(json!({"metadata": {"name": name}}))));
-    let observed = Observed { set: &set, nodes: &nodes, pods: &[], revisions: &[], name_taken: &|_| false };
+    let observed = ObservedState { set: &set, nodes: &nodes, pods: &[], revisions: &[], name_taken: &|_| false };
     let first = |millisecond| {
         let now = jiff::Timestamp::from_millisecond(millisecond).expect("a time");
         plan(&observed, &mut new_backoff(), now).ops.iter().find_map(|op| match &op.verb {
@@ -85,7 +85,7 @@ fn a_failed_pod_is_replaced_with_back_off() {
     let pods = [crate::testing::pod("p", "u", json!({"a": "b"}), "Failed", false)];
     let mut backoff = new_backoff();
     let mut deletes = |now| {
-        let observed = Observed {
+        let observed = ObservedState {
             set: &set,
             nodes: &[Arc::new(node.clone())],
             pods: &pods,
@@ -120,7 +120,7 @@ fn run(set: &DaemonSet, names: &[&str], backoff: &mut Backoff) -> Plan {
         node.metadata.name = Some(name.into());
         Arc::new(node)
     });
-    let observed = Observed { set, nodes: &nodes, pods: &pods, revisions: &[current], name_taken: &|_| false };
+    let observed = ObservedState { set, nodes: &nodes, pods: &pods, revisions: &[current], name_taken: &|_| false };
     plan(&observed, backoff, at(100))
 }
 

@@ -6,7 +6,7 @@ use k8s_openapi::api::apps::v1::RollingUpdateDaemonSet;
 use k8s_openapi::api::core::v1::Pod;
 
 use super::{DaemonSetSync, placement};
-use crate::meta::{Meta, Round, scaled_value};
+use crate::meta::{Meta, Rounding, scaled_value};
 use crate::pods;
 
 /// The new and the old pod of one node, not counting terminating pods. Duplicates are removed by `sync_nodes` first.
@@ -23,16 +23,16 @@ impl<'a> DaemonSetSync<'a> {
 
     pub(super) fn max_surge(&self) -> i32 {
         let surge = self.rolling_strategy().and_then(|rolling| rolling.max_surge);
-        surge.map_or(0, |value| scaled_value(&value, self.desired, Round::Up))
+        surge.map_or(0, |value| scaled_value(&value, self.desired, Rounding::Up))
     }
 
     fn max_unavailable(&self) -> i32 {
         let value = self.rolling_strategy().and_then(|rolling| rolling.max_unavailable);
-        let count = value.map_or(1, |value| scaled_value(&value, self.desired, Round::Up));
+        let count = value.map_or(1, |value| scaled_value(&value, self.desired, Rounding::Up));
         if count == 0 && self.max_surge() == 0 { 1 } else { count }
     }
 
-    pub(super) fn update(&mut self) {
+    pub(super) fn rolling_update(&mut self) {
         if self.rolling_strategy().is_none() {
             return;
         }
@@ -43,8 +43,8 @@ impl<'a> DaemonSetSync<'a> {
             self.irreplaceable_pods().into_iter().partition(|pod| pods::is_ready(pod));
         unready.into_iter().for_each(|pod| self.changes.delete(pod));
         let unavailable_on_tainted = self.unavailable_on_tainted();
-        self.surge(unavailable_on_tainted);
-        let spare = if unavailable_on_tainted == 0 { self.surplus_available() } else { 0 };
+        self.replace_with_surge(unavailable_on_tainted);
+        let spare = if unavailable_on_tainted == 0 { self.surplus_available_nodes() } else { 0 };
         irreplaceable.into_iter().take(spare).for_each(|pod| self.changes.delete(pod));
     }
 
@@ -67,7 +67,7 @@ impl<'a> DaemonSetSync<'a> {
     }
 
     /// Returns by how many the nodes with an available pod exceed the desired number.
-    fn surplus_available(&self) -> usize {
+    fn surplus_available_nodes(&self) -> usize {
         let serves =
             |pod: &Pod| !pod.deleting() && self.available(pod) && !self.changes.delete.contains_key(pod.name());
         let served = self.by_node.values().filter(|pods| pods.iter().any(|pod| serves(pod))).count();
@@ -111,7 +111,7 @@ impl<'a> DaemonSetSync<'a> {
     }
 
     /// Starts new pods beside the old ones. `sync_nodes` deletes an old pod once its replacement is available.
-    fn surge(&mut self, unavailable_on_tainted: i32) {
+    fn replace_with_surge(&mut self, unavailable_on_tainted: i32) {
         let (mut surging, mut urgent, mut candidates) = (unavailable_on_tainted, Vec::new(), Vec::new());
         for node in self.nodes.iter().filter(|node| placement::eligibility(self.set, node).should_run) {
             let pods = self.by_node.get(node.name()).map(Vec::as_slice).unwrap_or_default();

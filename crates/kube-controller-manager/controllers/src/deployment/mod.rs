@@ -10,7 +10,7 @@ use k8s_openapi::api::apps::v1::{Deployment, ReplicaSet};
 use k8s_openapi::api::core::v1::Pod;
 
 use crate::controller_ref::claim;
-use crate::meta::{Meta, Round, scaled_value};
+use crate::meta::{Meta, Rounding, scaled_value};
 use crate::plan::{Failure, Op, Plan, reference, warning};
 use crate::{pods, selector};
 
@@ -74,7 +74,7 @@ pub fn plan(observed: &Observed, now: jiff::Timestamp) -> Plan {
         rollout.sync_revisions();
         rollout.scale_all();
         if paused {
-            rollout.clean_up();
+            rollout.prune_old_sets();
         }
         rollout.write_status_only();
     } else if uses_recreate(deployment) {
@@ -107,7 +107,7 @@ impl<'a> Rollout<'a> {
         let deployment = observed.deployment;
         let replicas = deployment.spec.replicas.unwrap_or(1);
         let (max_surge, max_unavailable) = surge_and_unavailable(deployment, replicas);
-        let (new, old) = sets::split(deployment, owned);
+        let (new, old) = sets::split_new_and_old(deployment, owned);
         Self {
             deployment,
             replicas,
@@ -148,7 +148,7 @@ impl<'a> Rollout<'a> {
             }
         }
         if self.is_complete() {
-            self.clean_up();
+            self.prune_old_sets();
         }
         self.write_rollout_status();
     }
@@ -161,7 +161,7 @@ impl<'a> Rollout<'a> {
             self.shrink_old();
         }
         if self.is_complete() {
-            self.clean_up();
+            self.prune_old_sets();
         }
         self.write_rollout_status();
     }
@@ -174,8 +174,8 @@ fn surge_and_unavailable(deployment: &Deployment, replicas: i32) -> (i32, i32) {
     }
     let strategy = deployment.spec.strategy.as_ref();
     let rolling = strategy.and_then(|strategy| strategy.rolling_update.clone()).unwrap_or_default();
-    let surge = rolling.max_surge.map_or(0, |value| scaled_value(&value, replicas, Round::Up));
-    let unavailable = rolling.max_unavailable.map_or(0, |value| scaled_value(&value, replicas, Round::Down));
+    let surge = rolling.max_surge.map_or(0, |value| scaled_value(&value, replicas, Rounding::Up));
+    let unavailable = rolling.max_unavailable.map_or(0, |value| scaled_value(&value, replicas, Rounding::Down));
     if surge == 0 && unavailable == 0 {
         (0, replicas.min(1))
     } else {

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use k8s_openapi::api::apps::v1::{Deployment, ReplicaSet};
 
-use super::sets::{NOT_COPIED, ROLLBACK_TO, revision, same_template, split, without_hash};
+use super::sets::{ROLLBACK_TO, UNCOPIED_ANNOTATIONS, revision, same_template, split_new_and_old, without_hash};
 use crate::meta::Meta;
 use crate::plan::{Op, normal, reference, warning};
 
@@ -17,7 +17,7 @@ pub fn requested_rollback(deployment: &Deployment, sets: &[Arc<ReplicaSet>]) -> 
     revisions.sort_unstable();
     let wanted = match deployment.annotation(ROLLBACK_TO)?.parse().ok()? {
         // If the current template has no ReplicaSet yet, the highest existing revision is the previous one.
-        0 => revisions.iter().rev().nth(split(deployment, sets).0.is_some().into()).copied(),
+        0 => revisions.iter().rev().nth(split_new_and_old(deployment, sets).0.is_some().into()).copied(),
         number => Some(number),
     };
     let (about, name, mut back) = (reference(deployment), deployment.name(), deployment.clone());
@@ -33,7 +33,7 @@ pub fn requested_rollback(deployment: &Deployment, sets: &[Arc<ReplicaSet>]) -> 
         }
         (Some(number), Some((set, old))) => {
             *template = without_hash(old);
-            let is_own = |key: &str| NOT_COPIED.contains(&key);
+            let is_own = |key: &str| UNCOPIED_ANNOTATIONS.contains(&key);
             annotations.retain(|key, _| is_own(key));
             annotations.extend(set.meta().annotations.clone().into_iter().flatten().filter(|(key, _)| !is_own(key)));
             normal(&about, "DeploymentRollback", format!("Rolled back deployment {name:?} to revision {number}"))

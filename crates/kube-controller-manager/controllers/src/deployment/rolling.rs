@@ -76,7 +76,7 @@ impl Rollout<'_> {
     }
 
     pub(super) fn scale_down_all_old(&mut self) -> bool {
-        self.active_old().into_iter().filter(|index| self.scale_old(*index, 0)).count() > 0
+        self.active_old_indexes().into_iter().filter(|index| self.scale_old(*index, 0)).count() > 0
     }
 
     /// Scales down the old ReplicaSets: first their unavailable replicas, then as many others as maxUnavailable allows.
@@ -91,13 +91,13 @@ impl Rollout<'_> {
         }
     }
 
-    fn active_old(&self) -> Vec<usize> {
+    fn active_old_indexes(&self) -> Vec<usize> {
         (0..self.old.len()).filter(|index| replicas(&self.old[*index]) > 0).collect()
     }
 
     /// Removes up to `budget` replicas from the old ReplicaSets, oldest first, and at most `removable` from each.
     fn scale_down_old(&mut self, mut budget: i32, removable: fn(&ReplicaSet) -> i32) {
-        let mut order = self.active_old();
+        let mut order = self.active_old_indexes();
         order.sort_by_key(|index| (self.old[*index].created(), self.old[*index].name().to_owned()));
         for index in order {
             let count = budget.min(removable(&self.old[index]));
@@ -125,40 +125,40 @@ impl Rollout<'_> {
         }
     }
 
-    fn active_or_latest(&self) -> Option<SetRef> {
+    fn active_or_latest(&self) -> Option<ReplicaSetRef> {
         let new_active = self.new.as_ref().is_some_and(|new| replicas(new) > 0);
-        match (self.active_old().as_slice(), new_active) {
-            ([], _) if self.new.is_some() => Some(SetRef::New),
+        match (self.active_old_indexes().as_slice(), new_active) {
+            ([], _) if self.new.is_some() => Some(ReplicaSetRef::New),
             ([], _) => {
                 let latest = (0..self.old.len()).max_by_key(|index| self.old[*index].created())?;
-                Some(SetRef::Old(latest))
+                Some(ReplicaSetRef::Old(latest))
             }
-            ([index], false) => Some(SetRef::Old(*index)),
+            ([index], false) => Some(ReplicaSetRef::Old(*index)),
             _ => None,
         }
     }
 
     fn scale_proportionally(&mut self) {
-        let mut members = Vec::from_iter(self.active_old().into_iter().map(SetRef::Old));
+        let mut members = Vec::from_iter(self.active_old_indexes().into_iter().map(ReplicaSetRef::Old));
         if self.new.as_ref().is_some_and(|new| replicas(new) > 0) {
-            members.push(SetRef::New);
+            members.push(ReplicaSetRef::New);
         }
-        let total: i32 = members.iter().map(|which| replicas(self.set(*which))).sum();
+        let total: i32 = members.iter().map(|which| replicas(self.replica_set(*which))).sum();
         // Proportional scaling uses the whole surge, so it is capped: a huge maxSurge only means "no limit".
         let all_full = members.iter().fold(0_i32, |sum, _| sum.saturating_add(self.replicas));
         let allowed = if self.replicas > 0 { (self.replicas + self.max_surge).min(all_full.max(total)) } else { 0 };
         let to_add = allowed - total;
         // Larger ReplicaSets come first. Among equal ones, the newest grows first and the oldest shrinks first.
         members.sort_by(|a, b| {
-            let (a, b) = (self.set(*a), self.set(*b));
+            let (a, b) = (self.replica_set(*a), self.replica_set(*b));
             let by_age = a.created().cmp(&b.created());
             replicas(b).cmp(&replicas(a)).then(if to_add > 0 { by_age.reverse() } else { by_age })
         });
         let mut added = 0;
         let mut sizes = Vec::with_capacity(members.len());
         for which in &members {
-            let share = if to_add == 0 { 0 } else { self.proportional_change(self.set(*which), to_add, added) };
-            sizes.push(replicas(self.set(*which)) + share);
+            let share = if to_add == 0 { 0 } else { self.proportional_change(self.replica_set(*which), to_add, added) };
+            sizes.push(replicas(self.replica_set(*which)) + share);
             added += share;
         }
         if let Some(first) = sizes.first_mut() {
@@ -169,17 +169,17 @@ impl Rollout<'_> {
         }
     }
 
-    fn scale(&mut self, which: SetRef, target: i32) {
+    fn scale(&mut self, which: ReplicaSetRef, target: i32) {
         match which {
-            SetRef::New => self.scale_new(target),
-            SetRef::Old(index) => self.scale_old(index, target),
+            ReplicaSetRef::New => self.scale_new(target),
+            ReplicaSetRef::Old(index) => self.scale_old(index, target),
         };
     }
 
-    fn set(&self, which: SetRef) -> &ReplicaSet {
+    fn replica_set(&self, which: ReplicaSetRef) -> &ReplicaSet {
         match which {
-            SetRef::New => self.new.as_ref().expect("only chosen when there is one"),
-            SetRef::Old(index) => &self.old[index],
+            ReplicaSetRef::New => self.new.as_ref().expect("only chosen when there is one"),
+            ReplicaSetRef::Old(index) => &self.old[index],
         }
     }
 
@@ -188,12 +188,12 @@ impl Rollout<'_> {
         if size == 0 || to_add == added {
             return 0;
         }
-        let fraction = self.ideal_change(set, size);
+        let fraction = self.ideal_replica_change(set, size);
         let allowed = to_add - added;
         if to_add > 0 { fraction.min(allowed) } else { fraction.max(allowed) }
     }
 
-    fn ideal_change(&self, set: &ReplicaSet, size: i32) -> i32 {
+    fn ideal_replica_change(&self, set: &ReplicaSet, size: i32) -> i32 {
         if self.replicas == 0 {
             return -size;
         }
@@ -213,7 +213,7 @@ fn desired(set: &ReplicaSet) -> Option<i32> {
 }
 
 #[derive(Clone, Copy)]
-enum SetRef {
+enum ReplicaSetRef {
     New,
     Old(usize),
 }

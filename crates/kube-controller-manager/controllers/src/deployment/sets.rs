@@ -20,7 +20,7 @@ pub(crate) const ROLLBACK_TO: &str = "deprecated.deployment.rollback.to";
 pub const POD_TEMPLATE_HASH: &str = "pod-template-hash";
 
 /// Annotations that belong to one object and are never copied to another.
-pub(crate) const NOT_COPIED: [&str; 6] = [
+pub(crate) const UNCOPIED_ANNOTATIONS: [&str; 6] = [
     "kubectl.kubernetes.io/last-applied-configuration",
     REVISION,
     REVISION_HISTORY,
@@ -48,7 +48,7 @@ pub fn revision(set: &impl Meta) -> i64 {
 }
 
 /// Returns the new ReplicaSet, which is the oldest one with the Deployment's template, and all others.
-pub fn split(deployment: &Deployment, owned: &[Arc<ReplicaSet>]) -> (Option<ReplicaSet>, Vec<ReplicaSet>) {
+pub fn split_new_and_old(deployment: &Deployment, owned: &[Arc<ReplicaSet>]) -> (Option<ReplicaSet>, Vec<ReplicaSet>) {
     let mut sets: Vec<&Arc<ReplicaSet>> = owned.iter().collect();
     sets.sort_by(|a, b| a.created().cmp(&b.created()).then_with(|| a.name().cmp(b.name())));
     let template = Some(&deployment.spec.template);
@@ -82,7 +82,7 @@ impl Rollout<'_> {
         let Some(new) = &mut self.new else { return };
         let min_ready_seconds = self.deployment.spec.min_ready_seconds;
         let before = new.metadata.annotations.clone();
-        annotate(new, self.deployment, next);
+        sync_annotations(new, self.deployment, next);
         let mut changed = new.metadata.annotations != before;
         if new.spec.min_ready_seconds.unwrap_or_default() != min_ready_seconds.unwrap_or_default() {
             new.spec.min_ready_seconds = min_ready_seconds;
@@ -126,9 +126,9 @@ impl Rollout<'_> {
         }
         let count = self.new_set_replicas(0);
         set.spec.replicas = Some(count);
-        annotate(&mut set, self.deployment, next);
+        sync_annotations(&mut set, self.deployment, next);
         set_scale_annotations(&mut set, self.replicas, self.replicas + self.max_surge);
-        let failed = warning(&reference(self.deployment), "ReplicaSetCreateError", failure_message(set.name()));
+        let failed = warning(&reference(self.deployment), "ReplicaSetCreateError", create_failure_message(set.name()));
         let mut create = Op::create(&set).on_failure(failed);
         if count > 0 {
             let message = format!("Scaled up replica set {} from 0 to {count}", set.name());
@@ -138,7 +138,7 @@ impl Rollout<'_> {
         self.plan.push(create);
         self.set_revision(Some(next.to_string()));
         if self.has_deadline() {
-            match self.failure.map(|failure| failure_message(set.name()).replace("{error}", &failure.message)) {
+            match self.failure.map(|failure| create_failure_message(set.name()).replace("{error}", &failure.message)) {
                 Some(message) => self.set_progressing("False", "ReplicaSetCreateError", message),
                 None => self.report_created(set.name()),
             }
@@ -146,7 +146,7 @@ impl Rollout<'_> {
     }
 
     /// Deletes the oldest empty ReplicaSets beyond `revisionHistoryLimit`.
-    pub(super) fn clean_up(&mut self) {
+    pub(super) fn prune_old_sets(&mut self) {
         let limit = self.deployment.spec.revision_history_limit.unwrap_or(10);
         let Ok(limit) = usize::try_from(limit) else { return };
         let mut old: Vec<&ReplicaSet> = self.old.iter().filter(|set| !set.deleting()).collect();
@@ -161,7 +161,7 @@ impl Rollout<'_> {
     }
 }
 
-fn failure_message(name: &str) -> String {
+fn create_failure_message(name: &str) -> String {
     format!("Failed to create new replica set \"{name}\": {{error}}")
 }
 
@@ -200,11 +200,11 @@ fn new_replica_set(deployment: &Deployment, collision_count: Option<i32>) -> Rep
 }
 
 /// Copies the Deployment's annotations. If the revision increases, adds the previous one to the revision history.
-fn annotate(set: &mut ReplicaSet, deployment: &Deployment, next: i64) {
+fn sync_annotations(set: &mut ReplicaSet, deployment: &Deployment, next: i64) {
     let old_revision = revision(set);
     let annotations = set.metadata.annotations.get_or_insert_default();
     for (key, value) in deployment.meta().annotations.iter().flatten() {
-        if !NOT_COPIED.contains(&key.as_str()) {
+        if !UNCOPIED_ANNOTATIONS.contains(&key.as_str()) {
             annotations.insert(key.clone(), value.clone());
         }
     }

@@ -25,7 +25,7 @@ impl Rollout<'_> {
     }
 
     pub(super) fn status_condition(&self, kind: &str) -> Option<&DeploymentCondition> {
-        find(&self.status, kind)
+        find_condition(&self.status, kind)
     }
 
     pub(super) fn set_progressing(&mut self, status: &str, reason: &str, message: String) {
@@ -88,7 +88,7 @@ impl Rollout<'_> {
     /// Writes the counts without evaluating progress, for a Deployment that is being scaled, paused or deleted.
     pub(super) fn write_status_only(&mut self) {
         let status = self.calculate_status();
-        self.write(status);
+        self.write_status(status);
     }
 
     pub(super) fn write_rollout_status(&mut self) {
@@ -98,13 +98,13 @@ impl Rollout<'_> {
             && current.as_ref().and_then(|condition| condition.reason.as_deref()) == Some(NEW_SET_AVAILABLE);
         let is_refused = self.failure.is_some() && self.plan.ops.iter().any(Op::is_create);
         if !self.has_deadline() {
-            remove(&mut status, PROGRESSING);
+            remove_condition(&mut status, PROGRESSING);
         } else if !settled && !is_refused {
             self.update_progress(&mut status, current.as_ref());
             self.requeue_for_deadline(&status);
         }
-        self.copy_failures(&mut status);
-        self.write(status);
+        self.copy_replica_failure(&mut status);
+        self.write_status(status);
     }
 
     fn update_progress(&mut self, status: &mut DeploymentStatus, current: Option<&DeploymentCondition>) {
@@ -122,9 +122,9 @@ impl Rollout<'_> {
             let since = current
                 .filter(|condition| condition.status.as_deref() == Some("True"))
                 .and_then(|condition| condition.last_transition_time.clone());
-            remove(status, PROGRESSING);
+            remove_condition(status, PROGRESSING);
             set_condition(status, PROGRESSING, "True", "ReplicaSetUpdated", message, self.now);
-            if let (Some(since), Some(condition)) = (since, find_mut(status, PROGRESSING)) {
+            if let (Some(since), Some(condition)) = (since, find_condition_mut(status, PROGRESSING)) {
                 condition.last_transition_time = Some(since);
             }
         } else if self.timed_out(status) {
@@ -134,7 +134,9 @@ impl Rollout<'_> {
     }
 
     fn timed_out(&self, status: &DeploymentStatus) -> bool {
-        let (Some(deadline), Some(condition)) = (self.deadline(), find(status, PROGRESSING)) else { return false };
+        let (Some(deadline), Some(condition)) = (self.deadline(), find_condition(status, PROGRESSING)) else {
+            return false;
+        };
         match condition.reason.as_deref() {
             Some(NEW_SET_AVAILABLE) => false,
             Some(TIMED_OUT) => true,
@@ -146,7 +148,7 @@ impl Rollout<'_> {
     }
 
     /// Copies a ReplicaSet's ReplicaFailure condition to the Deployment, preferring the new ReplicaSet's.
-    fn copy_failures(&self, status: &mut DeploymentStatus) {
+    fn copy_replica_failure(&self, status: &mut DeploymentStatus) {
         let failure = self.new.iter().chain(&self.old).find_map(|set| {
             let conditions = set.status.as_ref()?.conditions.as_ref()?;
             conditions.iter().find(|condition| condition.type_.as_deref() == Some(REPLICA_FAILURE)).cloned()
@@ -160,11 +162,11 @@ impl Rollout<'_> {
                 failure.message.unwrap_or_default(),
                 self.now,
             ),
-            None => remove(status, REPLICA_FAILURE),
+            None => remove_condition(status, REPLICA_FAILURE),
         }
     }
 
-    fn write(&mut self, mut status: DeploymentStatus) {
+    fn write_status(&mut self, mut status: DeploymentStatus) {
         status.conditions = status.conditions.filter(|conditions| !conditions.is_empty());
         if self.deployment.status.as_ref() != Some(&status) || self.revision.is_some() {
             let mut copy = Deployment { status: Some(status), ..self.deployment.clone() };
@@ -177,7 +179,7 @@ impl Rollout<'_> {
     }
 
     fn requeue_for_deadline(&mut self, status: &DeploymentStatus) {
-        let (Some(deadline), Some(condition)) = (self.deadline(), find(status, PROGRESSING)) else { return };
+        let (Some(deadline), Some(condition)) = (self.deadline(), find_condition(status, PROGRESSING)) else { return };
         let waiting = !matches!(condition.reason.as_deref(), Some(NEW_SET_AVAILABLE | TIMED_OUT | "DeploymentPaused"));
         if let (true, Some(from)) = (waiting, &condition.last_update_time) {
             let at = after_seconds(from.0, i64::from(deadline) + 1);
@@ -202,15 +204,15 @@ fn has_progressed(before: &DeploymentStatus, after: &DeploymentStatus) -> bool {
         || count(after.available_replicas) > count(before.available_replicas)
 }
 
-fn find<'a>(status: &'a DeploymentStatus, kind: &str) -> Option<&'a DeploymentCondition> {
+fn find_condition<'a>(status: &'a DeploymentStatus, kind: &str) -> Option<&'a DeploymentCondition> {
     status.conditions.iter().flatten().find(|condition| condition.type_.as_deref() == Some(kind))
 }
 
-fn find_mut<'a>(status: &'a mut DeploymentStatus, kind: &str) -> Option<&'a mut DeploymentCondition> {
+fn find_condition_mut<'a>(status: &'a mut DeploymentStatus, kind: &str) -> Option<&'a mut DeploymentCondition> {
     status.conditions.iter_mut().flatten().find(|condition| condition.type_.as_deref() == Some(kind))
 }
 
-fn remove(status: &mut DeploymentStatus, kind: &str) {
+fn remove_condition(status: &mut DeploymentStatus, kind: &str) {
     if let Some(conditions) = &mut status.conditions {
         conditions.retain(|condition| condition.type_.as_deref() != Some(kind));
     }
@@ -225,13 +227,13 @@ fn set_condition(
     message: String,
     now: jiff::Timestamp,
 ) {
-    let current = find(status, kind).cloned();
+    let current = find_condition(status, kind).cloned();
     if current.as_ref().is_some_and(|old| old.status.as_deref() == Some(value) && old.reason.as_deref() == Some(reason))
     {
         return;
     }
     let since = current.filter(|old| old.status.as_deref() == Some(value)).and_then(|old| old.last_transition_time);
-    remove(status, kind);
+    remove_condition(status, kind);
     status.conditions.get_or_insert_default().push(DeploymentCondition {
         type_: Some(kind.into()),
         status: Some(value.into()),

@@ -143,7 +143,7 @@ fn a_write_records_its_trigger_time() {
     let mut after = |pods: &[Arc<Pod>]| {
         let written: EndpointSlice = crate::testing::written(run(&service, &slices, pods).ops.first()?);
         slices = vec![Arc::new(written)];
-        Some(slices[0].annotation(service_pods::LAST_CHANGE).unwrap_or_default().to_owned())
+        Some(slices[0].annotation(service_pods::TRIGGER_TIME_ANNOTATION).unwrap_or_default().to_owned())
     };
     assert_eq!(after(&[pod(1, false)]).as_deref(), Some("1970-01-01T00:01:00Z"));
     assert_eq!(after(&[pod(1, true)]).as_deref(), Some("1970-01-01T00:00:00Z"));

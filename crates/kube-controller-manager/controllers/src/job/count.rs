@@ -17,7 +17,7 @@ const MAX_UNCOUNTED: usize = 500;
 
 impl JobSync<'_> {
     /// Step 3: moves uncounted pods that have lost their finalizer, or are gone, into the counters.
-    pub(super) fn count_finalized(&mut self) {
+    pub(super) fn count_finalized_pods(&mut self) {
         let tracked: HashSet<&str> =
             self.pods.iter().filter(|pod| pod.has_finalizer(TRACKING_FINALIZER)).map(|pod| pod.uid()).collect();
         let [succeeded, failed] = [&mut self.uncounted_succeeded, &mut self.uncounted_failed]
@@ -94,7 +94,7 @@ impl JobSync<'_> {
     }
 
     /// Step 2: removes the finalizers of the recorded pods, after the status update that records them.
-    pub(super) fn release_recorded(&mut self) {
+    pub(super) fn remove_recorded_finalizers(&mut self) {
         let recorded = self.uncounted();
         let latest =
             if self.is_outcome_decided() || self.job.deleting() { BTreeMap::new() } else { self.latest_failures() };
@@ -113,7 +113,7 @@ impl JobSync<'_> {
         let remove_finalizer = |pod: &Pod| {
             remove_tracking_finalizer(pod)
                 .independent()
-                .after([Target::of(self.job)])
+                .depending_on([Target::of(self.job)])
                 .with_samples(policy_sample(policy, pod))
         };
         let ops: Vec<_> = self.pods.iter().filter(release).map(|pod| remove_finalizer(pod)).collect();

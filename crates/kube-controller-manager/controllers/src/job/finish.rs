@@ -22,7 +22,7 @@ impl JobSync<'_> {
         }
     }
 
-    pub(super) fn decide(&mut self) {
+    pub(super) fn sync_outcome(&mut self) {
         if !self.is_outcome_decided() {
             self.decide_outcome();
         }
@@ -33,7 +33,7 @@ impl JobSync<'_> {
                 self.fail_remaining_pods();
             }
             self.delete_active_pods();
-            self.finish();
+            self.set_terminal_condition();
         } else if !self.job.deleting() {
             self.sync_suspension();
             self.manage_pods();
@@ -70,7 +70,7 @@ impl JobSync<'_> {
         if let Some(why) = failing {
             return Some(("PodFailurePolicy", why));
         }
-        self.exceeded_limit().or_else(|| self.failure_of_indexes())
+        self.exceeded_limit().or_else(|| self.failed_indexes_reason())
     }
 
     /// Returns the reason and message if the Job has exceeded its backoff limit or its deadline.
@@ -108,7 +108,7 @@ impl JobSync<'_> {
         if limit == 0 { restarts > 0 } else { restarts >= limit }
     }
 
-    fn finish(&mut self) {
+    fn set_terminal_condition(&mut self) {
         let busy = self.active().next().is_some() || self.terminating() > 0;
         if busy || !self.uncounted_failed.is_empty() || !self.uncounted_succeeded.is_empty() {
             return;
@@ -167,7 +167,7 @@ impl JobSync<'_> {
 
     /// Orders the writes: the status, then the finalizers of the pods that it records, then pod creations and
     /// deletions.
-    pub(super) fn write(&mut self) {
+    pub(super) fn plan_writes(&mut self) {
         let later = std::mem::take(&mut self.plan.ops);
         self.status.active = nonzero(super::to_i32(self.active().count()));
         let ready = self.active().filter(|pod| pods::is_ready(pod)).count();
@@ -182,7 +182,7 @@ impl JobSync<'_> {
             // If an outcome cannot be stored, no pods are deleted for it: their failures could lead to another outcome.
             self.plan.push(if self.is_outcome_decided() { op } else { op.tolerate_denial() });
         }
-        self.release_recorded();
+        self.remove_recorded_finalizers();
         self.plan.ops.extend(later);
     }
 }

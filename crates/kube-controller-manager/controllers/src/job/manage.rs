@@ -41,7 +41,7 @@ impl JobSync<'_> {
             return;
         }
         if self.spec.backoff_limit_per_index.is_some() {
-            self.start_indexes(missing);
+            self.start_indexed_pods(missing);
             return;
         }
         if let Some(at) = self.backoff_until.filter(|at| *at > self.now) {
@@ -58,7 +58,7 @@ impl JobSync<'_> {
 
     /// Starts pods with a backoff per index. An index in backoff keeps its parallelism slot, so that a broken Job does
     /// not run through all the other indexes.
-    fn start_indexes(&mut self, missing: usize) {
+    fn start_indexed_pods(&mut self, missing: usize) {
         let latest = self.latest_failures();
         let due = |index: &i32| latest.get(index).map(|failed| self.retry_time(failed)).filter(|at| *at > self.now);
         let next = latest.keys().filter_map(due).min();
@@ -164,7 +164,7 @@ impl JobSync<'_> {
 /// result would not be counted.
 fn progress_rank(pod: &Pod) -> impl Ord + use<> {
     let stage = (!pods::node_name(pod).is_empty(), pods::phase_rank(pod), pods::is_ready(pod));
-    let freshness = (pods::ready_since(pod), pods::restarts(pod), pod.created());
+    let freshness = (pods::ready_since(pod), pods::max_restart_counts(pod), pod.created());
     (pod.has_finalizer(TRACKING_FINALIZER), stage, Reverse(freshness), pod.uid().to_owned())
 }
 
@@ -188,12 +188,12 @@ fn set_completion_index(pod: &mut Pod, job: &str, index: i32) {
     for container in containers {
         let env = container.env.get_or_insert_default();
         if !env.iter().any(|variable| variable.name == "JOB_COMPLETION_INDEX") {
-            env.push(index_variable());
+            env.push(completion_index_env());
         }
     }
 }
 
-fn index_variable() -> EnvVar {
+fn completion_index_env() -> EnvVar {
     let field = ObjectFieldSelector { api_version: None, field_path: format!("metadata.labels['{COMPLETION_INDEX}']") };
     EnvVar {
         name: "JOB_COMPLETION_INDEX".into(),

@@ -55,7 +55,7 @@ fn finished_index_samples(old: &Job, new: &Job) -> Vec<Sample> {
 }
 
 /// Returns the count and duration samples for an executed plan.
-pub fn sync(job: &Job, plan: &Plan, failed: bool, took: Duration) -> Vec<Sample> {
+pub fn sync_samples(job: &Job, plan: &Plan, failed: bool, took: Duration) -> Vec<Sample> {
     let action = match () {
         () if plan.ops.iter().any(Op::is_create) => "pods_created",
         () if plan.ops.iter().any(Op::is_delete) => "pods_deleted",
@@ -66,7 +66,7 @@ pub fn sync(job: &Job, plan: &Plan, failed: bool, took: Duration) -> Vec<Sample>
     both.map(|sample| with_completion_mode(sample.with("action", action), job).with("result", result)).into()
 }
 
-pub fn externally_managed(old: Option<&Job>, new: Option<&Job>) -> Vec<Sample> {
+pub fn external_manager_samples(old: Option<&Job>, new: Option<&Job>) -> Vec<Sample> {
     let manager = new.filter(|_| old.is_none()).and_then(external_manager);
     Vec::from_iter(manager.map(|name| EXTERNAL_JOBS.of(1).with("controller_name", name)))
 }

@@ -32,7 +32,7 @@ mod tests;
 
 pub(crate) const COMPLETION_INDEX: &str = "batch.kubernetes.io/job-completion-index";
 
-pub struct Observed<'a> {
+pub struct ObservedState<'a> {
     pub job: &'a Job,
     /// The pods that the Job owns, and the orphans in its namespace.
     pub pods: &'a [Arc<Pod>],
@@ -60,7 +60,7 @@ struct JobSync<'a> {
     plan: Plan,
 }
 
-pub fn plan(observed: &Observed, failures: &mut FailureBackoff, now: jiff::Timestamp) -> Plan {
+pub fn plan(observed: &ObservedState, failures: &mut FailureBackoff, now: jiff::Timestamp) -> Plan {
     let (job, Some(spec)) = (observed.job, &observed.job.spec) else { return Plan::default() };
     if external_manager(job).is_some() {
         return Plan::default();
@@ -84,10 +84,10 @@ pub fn plan(observed: &Observed, failures: &mut FailureBackoff, now: jiff::Times
     sync.backoff_until = failures.backoff_until();
     sync.plan.ops.extend(claimed.ops);
     sync.set_start_time();
-    sync.count_finalized();
+    sync.count_finalized_pods();
     sync.collect_terminated();
-    sync.decide();
-    sync.write();
+    sync.sync_outcome();
+    sync.plan_writes();
     sync.plan
 }
 

@@ -42,7 +42,7 @@ impl JobSync<'_> {
     }
 
     /// Returns the reason and message if failed indexes make the Job fail.
-    pub(super) fn failure_of_indexes(&self) -> Option<(&'static str, String)> {
+    pub(super) fn failed_indexes_reason(&self) -> Option<(&'static str, String)> {
         let failed = to_i32(self.failed_indexes.len());
         if self.spec.max_failed_indexes.is_some_and(|most| failed > most) {
             let why = "Job has exceeded the specified maximal number of failed indexes";

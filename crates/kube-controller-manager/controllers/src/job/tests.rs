@@ -22,7 +22,7 @@ fn pod(name: &str, phase: &str, tracked: bool) -> Arc<Pod> {
 }
 
 fn run(job: &Job, pods: &[Arc<Pod>]) -> Plan {
-    plan(&Observed { job, pods }, &mut FailureBackoff::default(), at(100_000))
+    plan(&ObservedState { job, pods }, &mut FailureBackoff::default(), at(100_000))
 }
 
 fn check(spec: Value, pods: &[Arc<Pod>], expected: &[&str]) {

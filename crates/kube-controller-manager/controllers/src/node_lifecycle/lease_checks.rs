@@ -18,9 +18,9 @@ const MAX_INTERVAL: Duration = Duration::from_secs(3);
 /// A check that takes longer than this counts as a control plane outage. So may a longer pause between checks.
 pub const OUTAGE_THRESHOLD: Duration = Duration::from_secs(5);
 /// How soon after its deadline a node is synced again, to use the result of a check.
-const RESULT_DELAY: Duration = Duration::from_millis(100);
+const MIN_REQUEUE_DELAY: Duration = Duration::from_millis(100);
 /// After this many extensions without a heartbeat, a node gets no more, because the control plane may stay slow.
-const MAX_EXTENSIONS: usize = 10;
+const MAX_GRACE_EXTENSIONS: usize = 10;
 
 /// The recent checks, shared by all nodes.
 #[derive(Debug, Default)]
@@ -51,7 +51,7 @@ impl LeaseChecks {
 
     /// Starts a check if one is due for a node whose last heartbeat was at `seen`. If it returns true, the caller must
     /// run the check and call [`Self::finish_check`].
-    pub fn start(&mut self, seen: Timestamp, grace: Duration, now: Timestamp) -> bool {
+    pub fn start_check_if_due(&mut self, seen: Timestamp, grace: Duration, now: Timestamp) -> bool {
         // The absolute value keeps checks going after the clock was set back.
         let is_recent = self.last.is_some_and(|(_, ended)| now.duration_since(ended).unsigned_abs() < MIN_INTERVAL);
         let is_due = !self.is_running && !is_recent && now >= add(seen, grace / 2);
@@ -60,7 +60,7 @@ impl LeaseChecks {
     }
 
     /// Records a completed check. `grace` is `--node-monitor-grace-period`.
-    pub fn finish(&mut self, started: Timestamp, took: Duration, grace: Duration) {
+    pub fn finish_check(&mut self, started: Timestamp, took: Duration, grace: Duration) {
         let ended = add(started, took);
         let follows_pause = self.last.is_none_or(|(_, before)| started > add(before, OUTAGE_THRESHOLD));
         (self.is_running, self.last) = (false, Some((started, ended)));
@@ -71,7 +71,7 @@ impl LeaseChecks {
             let extension = if took > OUTAGE_THRESHOLD { grace } else { grace * 2 / 5 };
             self.extended_to = self.extended_to.max(add(ended, extension));
             self.extensions.push_back(ended);
-            if self.extensions.len() > MAX_EXTENSIONS {
+            if self.extensions.len() > MAX_GRACE_EXTENSIONS {
                 self.extensions.pop_front();
             }
         }
@@ -84,11 +84,11 @@ impl LeaseChecks {
             return distance(halfway);
         }
         // After the deadline, the delay doubles with each retry.
-        distance(self.deadline(seen, grace)).clamp(RESULT_DELAY, MAX_INTERVAL)
+        distance(self.deadline(seen, grace)).clamp(MIN_REQUEUE_DELAY, MAX_INTERVAL)
     }
 
     fn deadline(&self, seen: Timestamp, grace: Duration) -> Timestamp {
-        let is_exhausted = self.extensions.iter().filter(|at| **at > seen).count() == MAX_EXTENSIONS;
+        let is_exhausted = self.extensions.iter().filter(|at| **at > seen).count() == MAX_GRACE_EXTENSIONS;
         if is_exhausted { add(seen, grace) } else { add(seen, grace).max(self.extended_to) }
     }
 }
@@ -111,10 +111,10 @@ mod tests {
         while !checks.is_overdue(at(0), GRACE) {
             assert!(now < at(1000), "never confirmed");
             let mut pause = checks.requeue_after(at(0), GRACE, now);
-            if checks.start(at(0), GRACE, now) {
-                assert!(now >= at(25) && !checks.start(at(0), GRACE, now));
+            if checks.start_check_if_due(at(0), GRACE, now) {
+                assert!(now >= at(25) && !checks.start_check_if_due(at(0), GRACE, now));
                 let took = Duration::from_secs(seconds(now.as_second()).unsigned_abs());
-                checks.finish(now, took, GRACE);
+                checks.finish_check(now, took, GRACE);
                 pause = pause.max(took);
             }
             now += pause;
@@ -147,7 +147,7 @@ mod tests {
     fn renewals_of_other_nodes_replace_a_check_that_never_ends() {
         for (outage, expected) in [(0..0, 100), (20..300, 400)] {
             let mut checks = LeaseChecks::default();
-            assert!(checks.start(at(0), GRACE, at(25)));
+            assert!(checks.start_check_if_due(at(0), GRACE, at(25)));
             let confirmed = (0..1000).step_by(10).find(|second| {
                 if !outage.contains(second) {
                     checks.record_renewal(at(*second), GRACE);

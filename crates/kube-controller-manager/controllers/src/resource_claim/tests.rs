@@ -28,12 +28,12 @@ fn used_by(uids: &[&str]) -> Value {
 fn for_pod(of: &Pod, claims: &[Arc<ResourceClaim>], has_template: bool) -> Plan {
     let template = json!({"spec": {"metadata": {"labels": {"a": "b"}}, "spec": {}}});
     let template = |_: &str| has_template.then(|| Arc::new(object(template.clone())));
-    pod(of, &PodContext { owned: claims, claim: &|_| claims.first().cloned(), template: &template })
+    plan_pod(of, &PodContext { owned: claims, claim: &|_| claims.first().cloned(), template: &template })
 }
 
 fn for_claim(of: &ResourceClaim, pods: &[Arc<Pod>], is_awaited: bool) -> Plan {
     let pod = |name: &str| pods.iter().find(|pod| pod.name() == name).cloned();
-    claim(of, &ClaimContext { pod: &pod, is_awaited: &|| is_awaited })
+    plan_claim(of, &ClaimContext { pod: &pod, is_awaited: &|| is_awaited })
 }
 
 fn lines(plan: &Plan) -> Vec<String> {
@@ -62,7 +62,7 @@ fn a_claim_is_made_once_and_then_named() {
     assert!(for_pod(&from_template(json!({"phase": "Failed"})), &[], true).is_empty());
     let missing = "FailedResourceClaimCreation: PodResourceClaim gpu: resource claim template \"t\": resourceclaimtemplate.resource.k8s.io \"t\" not found";
     assert_eq!(event_lines(&for_pod(&new, &[], false)), [missing]);
-    assert!(generate_name_prefix(&"p".repeat(253), &"e".repeat(63)).len() <= MAX_PREFIX + 2);
+    assert!(generate_name_prefix(&"p".repeat(253), &"e".repeat(63)).len() <= MAX_NAME_PREFIX_LENGTH + 2);
 }
 
 #[test]

@@ -44,7 +44,7 @@ impl StatefulSetSync<'_> {
                 if !can_expand(volumes::class_of(claim)) {
                     unsupported = unsupported.or((capacity(claim) < Some(size)).then_some((claim, size)));
                 } else if plan.ops.len() < MAX_WRITES && plan.ops.iter().all(|op| op.target != target) {
-                    plan.push(self.expansion(claim, size));
+                    plan.push(self.expand_pvc(claim, size));
                 }
             }
         }
@@ -57,7 +57,7 @@ impl StatefulSetSync<'_> {
     }
 
     /// Uses an update, because upstream's role for this controller cannot patch PVCs.
-    fn expansion(&self, claim: &PersistentVolumeClaim, size: Quantity) -> Op {
+    fn expand_pvc(&self, claim: &PersistentVolumeClaim, size: Quantity) -> Op {
         let (about, name, mut larger) = (reference(self.set), claim.name(), claim.clone());
         larger.metadata.annotations.get_or_insert_default().insert(APPLIED_SIZE.to_owned(), size.to_string());
         let resources = larger.spec.get_or_insert_default().resources.get_or_insert_default();

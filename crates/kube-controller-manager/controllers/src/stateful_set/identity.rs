@@ -44,7 +44,7 @@ pub fn pod(set: &StatefulSet, template: &PodTemplateSpec, revision: &str, ordina
     let spec = pod.spec.get_or_insert_default();
     spec.hostname = Some(name.clone());
     spec.subdomain = set.spec.service_name.clone().filter(|name| !name.is_empty());
-    attach_claims(set, ordinal, spec.volumes.get_or_insert_default());
+    add_pvc_volumes(set, ordinal, spec.volumes.get_or_insert_default());
     spec.volumes = spec.volumes.take().filter(|volumes| !volumes.is_empty());
     pod.metadata.name = Some(name);
     pod
@@ -63,7 +63,7 @@ pub(super) fn repair_labels(set: &StatefulSet, pod: &Pod, ordinal: i32) -> Optio
 }
 
 /// Puts a volume for each of the ordinal's PVCs first, replacing any volume with the name of a claim template.
-fn attach_claims(set: &StatefulSet, ordinal: i32, volumes: &mut Vec<Volume>) {
+fn add_pvc_volumes(set: &StatefulSet, ordinal: i32, volumes: &mut Vec<Volume>) {
     for template in set.spec.volume_claim_templates.iter().flatten().rev() {
         volumes.retain(|volume| volume.name != template.name());
         volumes.insert(

@@ -67,13 +67,13 @@ pub fn plan(features: Features, observed: &Observed, can_expand: &dyn Fn(&str) -
     };
     plan.ops.extend(ensured.op.filter(|_| !set.deleting()));
     let update = ensured.revision;
-    let claimed = claim_members(set, spec, observed.pods, &mut plan);
+    let claimed = claim_pods(set, spec, observed.pods, &mut plan);
     let sync = StatefulSetSync::new(observed, spec, &claimed, current(set, &history.owned, &update), update, now);
     sync.write_status(features.version(), &claimed, &mut plan);
     pods::await_availability(&claimed, sync.min_ready_seconds(), now, &mut plan);
-    let live = |revision: &ControllerRevision| sync.is_live(revision, &claimed);
+    let live = |revision: &ControllerRevision| sync.is_revision_in_use(revision, &claimed);
     let limit = spec.revision_history_limit.unwrap_or(10);
-    plan.ops.extend(revision::clean_up(&history.owned, &live, limit).into_iter().map(Op::independent));
+    plan.ops.extend(revision::prune_history(&history.owned, &live, limit).into_iter().map(Op::independent));
     if !set.deleting() {
         sync.sync_pods(&mut plan);
         sync.expand_claims(can_expand, &mut plan);
@@ -82,7 +82,7 @@ pub fn plan(features: Features, observed: &Observed, can_expand: &dyn Fn(&str) -
 }
 
 /// Claims the pods whose names consist of the StatefulSet's name and an ordinal, and releases the others.
-fn claim_members(set: &StatefulSet, spec: &StatefulSetSpec, pods: &[Arc<Pod>], plan: &mut Plan) -> Vec<Arc<Pod>> {
+fn claim_pods(set: &StatefulSet, spec: &StatefulSetSpec, pods: &[Arc<Pod>], plan: &mut Plan) -> Vec<Arc<Pod>> {
     let (members, others): (Vec<_>, Vec<_>) =
         pods.iter().cloned().partition(|pod| identity::ordinal_of(set.name(), pod.name()).is_some());
     plan.ops.extend(claim(set, &others, |_| false).ops);
@@ -237,7 +237,7 @@ impl<'a> StatefulSetSync<'a> {
         let about = reference(self.set);
         let subject = format!("delete Pod {} in StatefulSet {}", pod.name(), self.set.name());
         Op::delete(pod)
-            .after(self.claims_of(pod))
+            .depending_on(self.claims_of(pod))
             .on_success(normal(&about, "SuccessfulDelete", format!("{subject} successful")))
             .on_failure(warning(&about, "FailedDelete", format!("{subject} failed error: {{error}}")))
     }
@@ -280,7 +280,7 @@ impl<'a> StatefulSetSync<'a> {
         }
     }
 
-    fn is_live(&self, revision: &ControllerRevision, pods: &[Arc<Pod>]) -> bool {
+    fn is_revision_in_use(&self, revision: &ControllerRevision, pods: &[Arc<Pod>]) -> bool {
         let name = revision.name();
         name == self.current.name()
             || name == self.update.name()

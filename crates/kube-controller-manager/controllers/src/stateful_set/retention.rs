@@ -11,7 +11,7 @@ use crate::plan::{Event, Guard, Op, Plan, Target, reference, warning};
 impl StatefulSetSync<'_> {
     /// Updates the PVCs' owner references. This must precede any pod deletion.
     pub(super) fn update_pvc_owners(&self, plan: &mut Plan) {
-        let may_shrink = self.may_shrink();
+        let may_shrink = self.may_scale_down();
         for template in self.spec.volume_claim_templates.iter().flatten() {
             let prefix = format!("{}-{}", template.name(), self.set.name());
             for claim in self.claims.values().filter(|claim| !claim.deleting()) {
@@ -54,7 +54,7 @@ impl StatefulSetSync<'_> {
         )))
     }
 
-    fn may_shrink(&self) -> bool {
+    fn may_scale_down(&self) -> bool {
         let serves = |ordinal| self.replicas.get(&ordinal).is_some_and(|pod| self.health(pod) == Health::Available);
         !self.ordered() || identity::ordinals(self.spec).all(serves)
     }

@@ -17,7 +17,8 @@ fn run(spec: Value, pods: &[Given], claims: &[Arc<PersistentVolumeClaim>]) -> Pl
     });
     full.as_object_mut().expect("an object").extend(spec.as_object().expect("an object").clone());
     let mut set: StatefulSet = object(json!({"metadata": {"name": "db", "namespace": "ns", "uid": "u"}, "spec": full}));
-    let Some(revision::Ensured { revision, .. }) = revision::ensure(&set, &set.spec.template, &[], None, &|_| false)
+    let Some(revision::EnsuredRevision { revision, .. }) =
+        revision::ensure(&set, &set.spec.template, &[], None, &|_| false)
     else {
         panic!("nothing collides")
     };

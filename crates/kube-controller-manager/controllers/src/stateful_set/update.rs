@@ -6,14 +6,14 @@ use k8s_openapi::api::apps::v1::{RollingUpdateStatefulSetStrategy, StatefulSetSp
 use k8s_openapi::api::core::v1::Pod;
 
 use super::{Health, StatefulSetSync, identity};
-use crate::meta::{Meta, Round, scaled_value};
+use crate::meta::{Meta, Rounding, scaled_value};
 use crate::plan::Plan;
 use crate::revision::{self, HASH_LABEL};
 
 pub fn max_unavailable(spec: &StatefulSetSpec) -> usize {
     let given =
         spec.update_strategy.as_ref().and_then(|strategy| strategy.rolling_update.as_ref()?.max_unavailable.as_ref());
-    let count = given.map_or(1, |value| scaled_value(value, spec.replicas.unwrap_or(1), Round::Down));
+    let count = given.map_or(1, |value| scaled_value(value, spec.replicas.unwrap_or(1), Rounding::Down));
     usize::try_from(count).unwrap_or_default().max(1)
 }
 

@@ -26,7 +26,7 @@ const STORAGE_MIGRATING: &str = "StorageMigrating";
 /// How long all API servers get to notice a CRD's new storage version. Until then, they write the old one.
 const CRD_PROPAGATION_SECONDS: i64 = 5;
 /// How long a new migration waits for its resource to appear in discovery.
-const DISCOVERY_SECONDS: i64 = 60;
+const DISCOVERY_TIMEOUT_SECONDS: i64 = 60;
 /// Limits an error in a condition's message.
 const MAX_ERROR_CHARS: usize = 1024;
 
@@ -65,13 +65,13 @@ pub fn served_storage_version(crd: &Value) -> Option<&str> {
 }
 
 /// Decides from all migrations of one resource, and its CRD if it has one.
-pub fn step<'a>(migrations: &'a [Migration], crd: Option<&Value>, now: Timestamp) -> Step<'a> {
+pub fn next_step<'a>(migrations: &'a [Migration], crd: Option<&Value>, now: Timestamp) -> Step<'a> {
     let is_running = |migration: &Migration| true_condition(migration, RUNNING).is_some();
     let open = migrations.iter().filter(|migration| is_running(migration) || !is_finished(migration));
     let mut plan = Plan::default();
     let Some(migration) = open.min_by_key(|it| (!is_running(it), it.created(), it.name())) else {
         // The migration was deleted while it ran.
-        plan.ops.extend(crd.and_then(|crd| release_crd(crd, None, now)));
+        plan.ops.extend(crd.and_then(|crd| end_crd_migration(crd, None, now)));
         return Step::Plan(plan);
     };
     let Some(running) = true_condition(migration, RUNNING) else { return Step::Plan(start(migration, crd, now)) };
@@ -130,8 +130,8 @@ pub fn fail(migration: &Migration, crd: Option<&Value>, error: &str, now: Timest
 }
 
 /// Handles a resource that is not in discovery. Its CRD may have just been created.
-pub fn not_served(migration: &Migration, crd: Option<&Value>, now: Timestamp) -> Plan {
-    if after_seconds(migration.created(), DISCOVERY_SECONDS) > now {
+pub fn plan_unserved_resource(migration: &Migration, crd: Option<&Value>, now: Timestamp) -> Plan {
+    if after_seconds(migration.created(), DISCOVERY_TIMEOUT_SECONDS) > now {
         return Plan { requeue_after: Some(Duration::from_secs(2)), ..Plan::default() };
     }
     fail(migration, crd, "resource does not exist in discovery: check the group and plural name in spec.resource", now)
@@ -141,14 +141,14 @@ pub fn not_served(migration: &Migration, crd: Option<&Value>, now: Timestamp) ->
 fn finish(mut migration: Migration, crd: Option<&Value>, now: Timestamp) -> Plan {
     let mut plan = Plan::default();
     let succeeded = Some(&migration).filter(|it| true_condition(it, SUCCEEDED).is_some());
-    plan.ops.extend(crd.and_then(|crd| release_crd(crd, succeeded, now)));
+    plan.ops.extend(crd.and_then(|crd| end_crd_migration(crd, succeeded, now)));
     set_condition(&mut migration, [RUNNING, "False", "MigrationCompleted", "Migration completed"], now);
     plan.push(Op::update_status(&migration));
     plan
 }
 
 /// Ends a CRD's `StorageMigrating` condition, if it is true.
-fn release_crd(crd: &Value, succeeded: Option<&Migration>, now: Timestamp) -> Option<Op> {
+fn end_crd_migration(crd: &Value, succeeded: Option<&Migration>, now: Timestamp) -> Option<Op> {
     let marked = crd_conditions(crd).find(|it| it["type"] == STORAGE_MIGRATING && it["status"] == "True")?;
     let Some(migration) = succeeded else {
         return Some(patch_crd(crd, &crd_status(crd, ["False", "MigrationFailed", "The migration has failed"], now)));

@@ -14,7 +14,7 @@ fn crd() -> Value {
 }
 
 fn plan_of(migrations: &[Migration], crd: Option<&Value>, now: i64) -> Plan {
-    let Step::Plan(plan) = step(migrations, crd, at(now)) else { panic!("objects are being rewritten") };
+    let Step::Plan(plan) = next_step(migrations, crd, at(now)) else { panic!("objects are being rewritten") };
     plan
 }
 
@@ -41,7 +41,7 @@ fn the_running_migration_comes_first_and_then_the_oldest() {
     let plan = plan_of(&waiting, None, 3);
     assert_eq!(Vec::from_iter(plan.ops.iter().map(line)), ["update storageversionmigrations/b/status"]);
     let all = [migration("older", 0), written(&plan.ops[0])];
-    assert!(matches!(step(&all, None, at(3)), Step::Rewrite(it) if it.name() == "b"));
+    assert!(matches!(next_step(&all, None, at(3)), Step::Rewrite(it) if it.name() == "b"));
     let finished = [written(&succeed(&all[1], None, 0, at(4)).ops[0])];
     assert!(is_finished(&finished[0]) && plan_of(&finished, None, 5).is_empty());
 }
@@ -51,7 +51,7 @@ fn api_servers_get_time_to_notice_a_new_storage_version() {
     let (migration, crd) = started();
     let all = [migration];
     assert_eq!(plan_of(&all, Some(&crd), 11).requeue_after, Some(Duration::from_secs(4)));
-    assert!(matches!(step(&all, Some(&crd), at(15)), Step::Rewrite(_)));
+    assert!(matches!(next_step(&all, Some(&crd), at(15)), Step::Rewrite(_)));
 }
 
 #[test]
@@ -92,8 +92,8 @@ fn deleting_a_running_migration_releases_the_crd() {
 #[test]
 fn an_unknown_resource_fails_after_a_minute() {
     let (migration, _) = started();
-    assert!(not_served(&migration, None, at(59)).ops.is_empty());
-    assert!(is_finished(&written(&not_served(&migration, None, at(60)).ops[0])));
+    assert!(plan_unserved_resource(&migration, None, at(59)).ops.is_empty());
+    assert!(is_finished(&written(&plan_unserved_resource(&migration, None, at(60)).ops[0])));
 }
 
 #[test]

@@ -33,9 +33,9 @@ const DETACHING: &str = "volumes.coxswain.io/detaching";
 /// The taint by which an administrator confirms that a node is shut down.
 const OUT_OF_SERVICE: &str = "node.kubernetes.io/out-of-service";
 /// How long to wait for an unready node to unmount a volume before a forced detach.
-const UNMOUNT_SECONDS: i64 = 6 * 60;
+const UNMOUNT_TIMEOUT_SECONDS: i64 = 6 * 60;
 /// How long an attacher may take to respond before pods get an Event.
-const ATTACH_SECONDS: i64 = 2 * 60;
+const ATTACH_TIMEOUT_SECONDS: i64 = 2 * 60;
 /// How long an unfinished attachment stays after its driver stops requiring one, in case a starting pod depends on it.
 const OBSOLETE_SECONDS: i64 = 60;
 /// The prefix of the unique names of CSI volumes.
@@ -43,7 +43,7 @@ const CSI_PREFIX: &str = "kubernetes.io/csi/";
 const FAILED_ATTACH_REASON: &str = "FailedAttachVolume";
 
 /// Lookups in the informer caches.
-pub trait Cluster {
+pub trait ClusterView {
     fn node(&self, name: &str) -> Option<Arc<Node>>;
     fn pods_on(&self, node: &str) -> Vec<Arc<Pod>>;
     fn claim(&self, namespace: &str, name: &str) -> Option<Arc<PersistentVolumeClaim>>;
@@ -69,13 +69,13 @@ impl DetachState {
     /// Returns the VolumeAttachments that the last plan starts to detach although they may be mounted.
     ///
     /// Before executing such a plan, check that the cache has all of the node's pods.
-    pub fn forced(&self) -> &[String] {
+    pub fn forced_detaches(&self) -> &[String] {
         &self.forced
     }
 }
 
 /// Returns the names of the PVs that a pod needs and is entitled to.
-pub fn volumes_of(pod: &Pod, cluster: &impl Cluster) -> Vec<String> {
+pub fn volumes_of(pod: &Pod, cluster: &impl ClusterView) -> Vec<String> {
     let claims = pods::volumes(pod).filter_map(|volume| {
         let claim = cluster.claim(pod.namespace(), &claim_of(pod, volume)?)?;
         let is_owned = claim.meta().owner_references.iter().flatten().any(|owner| owner.uid == pod.uid());
@@ -112,7 +112,7 @@ pub fn inline_source(of: &VolumeAttachment) -> Option<Arc<PersistentVolume>> {
     Some(Arc::new(PersistentVolume { spec: Some(spec.clone()), ..PersistentVolume::default() }))
 }
 
-fn all_volumes(pod: &Pod, cluster: &impl Cluster) -> impl Iterator<Item = Arc<PersistentVolume>> {
+fn all_volumes(pod: &Pod, cluster: &impl ClusterView) -> impl Iterator<Item = Arc<PersistentVolume>> {
     volumes_of(pod, cluster).into_iter().filter_map(|name| cluster.volume(&name)).chain(inline_volumes(pod))
 }
 
@@ -137,7 +137,7 @@ pub fn unique_name(volume: &PersistentVolume) -> Option<String> {
 /// The volumes that the pods of a node need attached, by their unique names, with these pods.
 type Needed = BTreeMap<String, Vec<Arc<Pod>>>;
 
-fn needed_volumes(node: &str, cluster: &impl Cluster) -> Needed {
+fn needed_volumes(node: &str, cluster: &impl ClusterView) -> Needed {
     let mut needed = Needed::new();
     let pods = cluster.pods_on(node);
     let is_attached = |volume: &Arc<PersistentVolume>| {
@@ -184,7 +184,7 @@ struct AttachmentState<'a> {
 }
 
 impl<'a> AttachmentState<'a> {
-    fn new(attachment: &'a VolumeAttachment, node: Option<&Node>, needed: &Needed, cluster: &impl Cluster) -> Self {
+    fn new(attachment: &'a VolumeAttachment, node: Option<&Node>, needed: &Needed, cluster: &impl ClusterView) -> Self {
         // The PV may be gone, or recreated for another disk.
         let of_pv = attachment_volume(attachment, cluster).and_then(|volume| unique_name(&volume));
         let on_node = node.into_iter().flat_map(|node| attached_in_status(node).chain(in_use(node)));
@@ -205,7 +205,7 @@ impl<'a> AttachmentState<'a> {
     /// Whether a pod on the node may depend on a volume that is not among the needed ones.
     ///
     /// That happens if its PV or PVC is missing, or if its driver no longer requires attaching.
-    fn has_user(&self, cluster: &impl Cluster) -> bool {
+    fn may_be_used_by_pod(&self, cluster: &impl ClusterView) -> bool {
         let volume = attachment_volume(self.attachment, cluster);
         let owner = volume.as_deref().and_then(claim_ref).filter(|_| self.is_in_use);
         let owner = owner.and_then(|owner| owner.namespace.as_deref().zip(owner.name.as_deref()));
@@ -214,7 +214,7 @@ impl<'a> AttachmentState<'a> {
         cluster.pods_on(&self.attachment.spec.node_name).iter().filter(|pod| needs_volumes(pod)).any(|pod| {
             volumes_of(pod, cluster).iter().any(|name| name == self.pv_name())
                 || inline_volumes(pod).any(|volume| unique_name(&volume) == self.name)
-                || crate::protection::claims(pod).any(|name| owner == Some((pod.namespace(), &*name)))
+                || crate::protection::pvc_names(pod).any(|name| owner == Some((pod.namespace(), &*name)))
         })
     }
 
@@ -223,12 +223,12 @@ impl<'a> AttachmentState<'a> {
         if !self.is_in_use || node.is_some_and(is_out_of_service) {
             return Some(since);
         }
-        (may_force && !node.is_some_and(is_ready)).then(|| after_seconds(since, UNMOUNT_SECONDS))
+        (may_force && !node.is_some_and(is_ready)).then(|| after_seconds(since, UNMOUNT_TIMEOUT_SECONDS))
     }
 }
 
 /// Detaches the volumes that a node does not need, and lists the others in its status.
-pub fn node(at: &NodeAttachments, cluster: &impl Cluster, unneeded: &mut DetachState, now: Timestamp) -> Plan {
+pub fn plan_node(at: &NodeAttachments, cluster: &impl ClusterView, unneeded: &mut DetachState, now: Timestamp) -> Plan {
     let (node, known, mut plan) = (cluster.node(at.name), std::mem::take(unneeded), Plan::default());
     let node = node.as_deref();
     if node.is_some_and(|node| node.annotation(MANAGED_ANNOTATION).is_none()) {
@@ -249,7 +249,7 @@ pub fn node(at: &NodeAttachments, cluster: &impl Cluster, unneeded: &mut DetachS
         let was_leaving = !it.is_listed && known.leaving.contains(uid);
         unneeded.leaving.extend(was_leaving.then(|| uid.to_owned()));
         let is_needed = it.name.as_ref().is_some_and(|name| needed.contains_key(name));
-        let has_user = is_needed || it.has_user(cluster);
+        let has_user = is_needed || it.may_be_used_by_pod(cluster);
         let due = if was_leaving && node.is_some() {
             Some(now)
         } else if !has_user {
@@ -294,7 +294,7 @@ fn is_managed_attachment(of: &VolumeAttachment) -> bool {
 }
 
 /// Whether the volume has not been attached, and its driver now has `attachRequired: false`.
-fn is_obsolete(of: &VolumeAttachment, cluster: &impl Cluster) -> bool {
+fn is_obsolete(of: &VolumeAttachment, cluster: &impl ClusterView) -> bool {
     !super::metrics::is_attached(of)
         && cluster.driver(&of.spec.attacher).is_some_and(|driver| driver.spec.attach_required == Some(false))
 }
@@ -356,7 +356,7 @@ pub fn attachment_on(unique_name: &str, node: &str) -> Option<String> {
 }
 
 /// A volume with its attachments and pods, across all PVs that have its unique name.
-pub struct Observed<'a> {
+pub struct ObservedState<'a> {
     /// Any one of the PVs with that unique name.
     pub volume: &'a PersistentVolume,
     pub attachments: &'a [Arc<VolumeAttachment>],
@@ -364,7 +364,7 @@ pub struct Observed<'a> {
 }
 
 /// Attaches a volume where it is needed.
-pub fn volume(observed: &Observed, cluster: &impl Cluster) -> Plan {
+pub fn plan_volume(observed: &ObservedState, cluster: &impl ClusterView) -> Plan {
     let mut plan = Plan::default();
     let Some(name) = unique_name(observed.volume) else { return plan };
     attach(&name, observed, cluster, &mut plan);
@@ -372,12 +372,12 @@ pub fn volume(observed: &Observed, cluster: &impl Cluster) -> Plan {
 }
 
 /// Adds events for pods whose VolumeAttachment gets no response, usually because the driver has no attacher.
-pub fn report_timeouts(observed: &Observed, now: Timestamp, plan: &mut Plan) {
+pub fn report_timeouts(observed: &ObservedState, now: Timestamp, plan: &mut Plan) {
     for attachment in observed.attachments.iter().filter(|it| !it.deleting()) {
         if attachment.status.as_ref().is_some_and(|status| status.attached || status.attach_error.is_some()) {
             continue;
         }
-        let (deadline, spec) = (after_seconds(attachment.created(), ATTACH_SECONDS), &attachment.spec);
+        let (deadline, spec) = (after_seconds(attachment.created(), ATTACH_TIMEOUT_SECONDS), &attachment.spec);
         if now < deadline {
             plan.requeue_at(deadline, now);
             continue;
@@ -394,8 +394,8 @@ pub fn report_timeouts(observed: &Observed, now: Timestamp, plan: &mut Plan) {
 
 /// Attaches through the PV of each pod's own PVC. A second node gets an attachment only if all PVs in use allow
 /// multi-attach.
-fn attach(name: &str, observed: &Observed, cluster: &impl Cluster, plan: &mut Plan) {
-    let Observed { attachments, users, .. } = observed;
+fn attach(name: &str, observed: &ObservedState, cluster: &impl ClusterView, plan: &mut Plan) {
+    let ObservedState { attachments, users, .. } = observed;
     let mut nodes: Vec<&str> = attachments.iter().map(|attachment| &*attachment.spec.node_name).collect();
     // A kubelet cannot use an attachment with another name.
     let mut served =
@@ -431,12 +431,12 @@ fn attach(name: &str, observed: &Observed, cluster: &impl Cluster, plan: &mut Pl
     }
 }
 
-fn attachment_volume(of: &VolumeAttachment, cluster: &impl Cluster) -> Option<Arc<PersistentVolume>> {
+fn attachment_volume(of: &VolumeAttachment, cluster: &impl ClusterView) -> Option<Arc<PersistentVolume>> {
     inline_source(of).or_else(|| cluster.volume(of.spec.source.persistent_volume_name.as_deref()?))
 }
 
 fn is_multi_attach(volume: &PersistentVolume) -> bool {
-    let Ok(volume) = csi_translation::persistent(volume) else { return false };
+    let Ok(volume) = csi_translation::translate_pv(volume) else { return false };
     volume.spec.iter().flat_map(|spec| spec.access_modes.iter().flatten()).any(|mode| mode.ends_with("Many"))
 }
 

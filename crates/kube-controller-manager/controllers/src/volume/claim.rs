@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use api::volumes::{
     BOUND, BY_CONTROLLER, DEFAULT_MARKS, NO_PROVISIONER, OLD_CLASS, SELECTED_NODE, candidates, claim_ref, class_of,
-    is_promised, mismatch, selected_node, volume_name,
+    is_promised, mismatch_reason, selected_node, volume_name,
 };
 use k8s_openapi::api::core::v1::{Node, PersistentVolume, PersistentVolumeClaim, Pod};
 use k8s_openapi::api::storage::v1::StorageClass;
@@ -15,7 +15,7 @@ use local_volumes::moves;
 use super::{host_path, migration, provision, release};
 use crate::meta::Meta;
 use crate::metrics::{RETROACTIVE_CLASS_ERRORS, RETROACTIVE_CLASSES};
-use crate::node_match::reaches;
+use crate::node_match::fits_volume_affinity;
 use crate::plan::{Event, Guard, Op, Plan, normal, reference, warning};
 use crate::pods;
 
@@ -49,7 +49,7 @@ pub fn plan(claim: &PersistentVolumeClaim, observed: &Observed, provisions_host_
     } else if named.is_empty() {
         find_or_provision(claim, observed, provisions_host_paths, &mut plan);
     } else {
-        bind_named(claim, volume, &mut plan);
+        bind_to_named_pv(claim, volume, &mut plan);
     }
     plan
 }
@@ -73,7 +73,7 @@ fn sync_bound(claim: &PersistentVolumeClaim, volume: Option<&Arc<PersistentVolum
 }
 
 /// Syncs an unbound PVC with a `volumeName`, which can bind only to that PV.
-fn bind_named(claim: &PersistentVolumeClaim, volume: Option<&Arc<PersistentVolume>>, plan: &mut Plan) {
+fn bind_to_named_pv(claim: &PersistentVolumeClaim, volume: Option<&Arc<PersistentVolume>>, plan: &mut Plan) {
     let Some(volume) = volume else { return set_phase(claim, "Pending", plan) };
     let about = reference(claim);
     if is_promised(volume, claim) {
@@ -81,7 +81,7 @@ fn bind_named(claim: &PersistentVolumeClaim, volume: Option<&Arc<PersistentVolum
     }
     set_phase(claim, "Pending", plan);
     let deletion_error = volume.deleting().then(|| format!("the volume is marked for deletion {:?}", volume.name()));
-    match (claim_ref(volume), deletion_error.as_deref().or_else(|| mismatch(volume, claim))) {
+    match (claim_ref(volume), deletion_error.as_deref().or_else(|| mismatch_reason(volume, claim))) {
         (None, None) => bind(claim, volume, plan),
         (None, Some(why)) => {
             let message = format!("Cannot bind to requested volume {:?}: {why}", volume.name());
@@ -97,7 +97,7 @@ fn bind_named(claim: &PersistentVolumeClaim, volume: Option<&Arc<PersistentVolum
 /// Binds a PVC that names no PV to one that its first pod can reach, or provisions a new one.
 fn find_or_provision(claim: &PersistentVolumeClaim, observed: &Observed, provisions_host_paths: bool, plan: &mut Plan) {
     // A PVC that is recreated during `volumes move` must get the moved PV, not an empty one, even if it asks for more.
-    match observed.volumes.iter().find(|volume| moves::reserves(volume, claim)) {
+    match observed.volumes.iter().find(|volume| moves::is_reserved_for(volume, claim)) {
         Some(volume) if is_promised(volume, claim) => return bind(claim, volume, plan),
         Some(_) => return set_phase(claim, "Pending", plan),
         None => {}
@@ -112,7 +112,7 @@ fn find_or_provision(claim: &PersistentVolumeClaim, observed: &Observed, provisi
         None => !waits,
         // The scheduler has asked for provisioning, and may have assumed the free PVs for other PVCs.
         Some(_) if !is_static => false,
-        Some(_) => observed.node.is_some_and(|node| reaches(volume, node)),
+        Some(_) => observed.node.is_some_and(|node| fits_volume_affinity(volume, node)),
     };
     if let Some(volume) = candidates(claim, observed.volumes.iter())
         .into_iter()

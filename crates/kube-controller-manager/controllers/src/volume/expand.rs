@@ -30,7 +30,7 @@ pub fn plan(claim: &PersistentVolumeClaim, volume: &PersistentVolume) -> Plan {
     if let Some(plugin) = csi_translation::Plugin::of_pv(volume) {
         return super::migration::expand(claim, plugin);
     }
-    if local_volumes::limited::is_limited(volume) {
+    if local_volumes::limited::is_size_limited(volume) {
         return super::limited::expand(claim, volume, wanted);
     }
     if volume.annotation(PROVISIONED_BY) != Some(LOCAL) {

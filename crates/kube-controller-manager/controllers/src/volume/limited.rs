@@ -13,17 +13,17 @@ use serde_json::json;
 use crate::meta::Meta;
 use crate::plan::{Op, PatchType, Plan, Target, reference, warning};
 
-const MAX_NAMED: usize = 3;
+const MAX_NODES_IN_EVENT: usize = 3;
 
 /// Whether the PVC waits for a new size-limited local volume, so that [`reject_if_no_space`] applies.
-pub fn is_waiting(claim: &PersistentVolumeClaim, class: &StorageClass) -> bool {
+pub fn awaits_provisioning(claim: &PersistentVolumeClaim, class: &StorageClass) -> bool {
     class.provisioner == limited::PROVISIONER && volume_name(claim).is_empty() && !claim.deleting()
 }
 
 /// Returns a plan if the PVC's selected node cannot take its volume or, while none is selected, if no node can.
 ///
 /// `nodes` and `volumes` are all those of the cluster.
-pub fn refuse(
+pub fn reject_if_no_space(
     claim: &PersistentVolumeClaim,
     class: &StorageClass,
     nodes: &[Arc<Node>],
@@ -37,16 +37,20 @@ pub fn refuse(
     let promised = Vec::from_iter(volumes.iter().filter_map(|volume| limited::pending_image(volume, parent)));
     let reason = |node: &Arc<Node>| {
         let taken = promised.iter().filter(|(name, _)| *name == node.name()).map(|(_, bytes)| *bytes);
-        let verdict =
-            limited::admit(Report::of(&node.metadata).as_ref(), parent, taken.fold(0, u64::saturating_add), wanted);
+        let verdict = limited::check_capacity(
+            Report::of(&node.metadata).as_ref(),
+            parent,
+            taken.fold(0, u64::saturating_add),
+            wanted,
+        );
         Some(format!("node {} {}", node.name(), verdict.err()?))
     };
     let candidates = nodes.iter().filter(|node| selected.is_none_or(|name| name == node.name()));
     let mut refusals: Vec<String> =
         candidates.map(reason).collect::<Option<_>>().filter(|all: &Vec<_>| !all.is_empty())?;
     refusals.sort();
-    if refusals.len() > MAX_NAMED {
-        let more = refusals.drain(MAX_NAMED..).count();
+    if refusals.len() > MAX_NODES_IN_EVENT {
+        let more = refusals.drain(MAX_NODES_IN_EVENT..).count();
         refusals.push(format!("and {more} more"));
     }
     let mut plan = Plan::default();
@@ -104,7 +108,7 @@ mod tests {
 
     fn node(name: &str, room: Value) -> Arc<Node> {
         let report = json!({"directories": {"/v": room}}).to_string();
-        Arc::new(object(json!({"metadata": {"name": name, "annotations": {limited::REPORT: report}}})))
+        Arc::new(object(json!({"metadata": {"name": name, "annotations": {limited::CAPACITY_ANNOTATION: report}}})))
     }
 
     fn volume(size: &str, owner: &str) -> PersistentVolume {
@@ -115,7 +119,7 @@ mod tests {
     #[test]
     fn a_node_without_room_is_deselected() {
         let (selected, nodes) = (claim(json!({SELECTED_NODE: "a"}), json!({})), [node("a", json!(3u64 << 30))]);
-        let refused = |volume: PersistentVolume| refuse(&selected, &class(), &nodes, &[Arc::new(volume)]);
+        let refused = |volume: PersistentVolume| reject_if_no_space(&selected, &class(), &nodes, &[Arc::new(volume)]);
         let plan = refused(volume("2Gi", "other")).expect("refused");
         assert_eq!(line(&plan.ops[0]), "update persistentvolumeclaims/x");
         assert!(event_lines(&plan)[0].ends_with("volume of 2Gi: node a has room for only 1Gi"), "{plan:?}");
@@ -130,13 +134,13 @@ mod tests {
     fn a_pvc_that_no_node_can_take_says_why() {
         let (waiting, mut nodes) =
             (claim(json!({}), json!({})), vec![node("a", json!("no loop")), node("b", json!(0))]);
-        let plan = refuse(&waiting, &class(), &nodes, &[]).expect("refused");
+        let plan = reject_if_no_space(&waiting, &class(), &nodes, &[]).expect("refused");
         assert!(
             plan.ops.is_empty()
                 && event_lines(&plan)[0].contains("node a cannot enforce volume sizes: no loop; node b")
         );
         nodes.push(node("c", json!(2u64 << 30)));
-        assert!(refuse(&waiting, &class(), &nodes, &[]).is_none());
+        assert!(reject_if_no_space(&waiting, &class(), &nodes, &[]).is_none());
     }
 
     #[test]
@@ -161,7 +165,11 @@ mod tests {
             (Some(moves::placeholder_uid("v")), &["create persistentvolumes/pvc-u"]),
         ] {
             let mut incoming = volume("1Gi", "x");
-            incoming.metadata.annotations.get_or_insert_default().insert(moves::INCOMING.into(), "s".into());
+            incoming
+                .metadata
+                .annotations
+                .get_or_insert_default()
+                .insert(moves::MOVE_SOURCE_ANNOTATION.into(), "s".into());
             incoming.spec.get_or_insert_default().claim_ref.get_or_insert_default().uid = reserved_for.map(Into::into);
             let (class, node, volumes) = (class(), node("a", json!(1u64 << 40)), [Arc::new(incoming)]);
             let observed =

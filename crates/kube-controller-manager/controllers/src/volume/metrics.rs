@@ -25,12 +25,12 @@ pub(super) fn operation_sample(metric: &'static Metric, name: &str, plugin: &str
     metric.of(1).with("operation_name", name).with("plugin_name", plugin)
 }
 
-pub fn provisioning(claim: &PersistentVolumeClaim) -> Option<Sample> {
+pub fn provision_sample(claim: &PersistentVolumeClaim) -> Option<Sample> {
     let by = claim.annotation(provision::PROVISIONER_ANNOTATIONS[0]).filter(|_| !is_bound(claim))?;
     Some(operation_sample(&VOLUME_OPERATIONS, "provision", by))
 }
 
-pub fn deleting(volume: &PersistentVolume) -> Option<Sample> {
+pub fn delete_sample(volume: &PersistentVolume) -> Option<Sample> {
     let by = volume.annotation(PROVISIONED_BY)?;
     (release::phase(volume) == "Released" && release::policy(volume) == "Delete")
         .then(|| operation_sample(&VOLUME_OPERATIONS, "delete", by))
@@ -40,16 +40,16 @@ pub(crate) fn is_attached(of: &VolumeAttachment) -> bool {
     of.status.as_ref().is_some_and(|status| status.attached)
 }
 
-pub fn attaching(of: &VolumeAttachment) -> Option<Sample> {
+pub fn attach_sample(of: &VolumeAttachment) -> Option<Sample> {
     (!is_attached(of)).then(|| attacher_sample("volume_attach", "success", of))
 }
 
-pub fn detaching(of: &VolumeAttachment) -> Option<Sample> {
+pub fn detach_sample(of: &VolumeAttachment) -> Option<Sample> {
     of.deleting().then(|| attacher_sample("volume_detach", "success", of))
 }
 
 /// Returns a sample for each new attach or detach error. Its duration is unknown.
-pub fn failures(old: Option<&VolumeAttachment>, new: Option<&VolumeAttachment>) -> Vec<Sample> {
+pub fn failure_samples(old: Option<&VolumeAttachment>, new: Option<&VolumeAttachment>) -> Vec<Sample> {
     let [was, is] = [old, new].map(|of| of.and_then(|of| of.status.clone()).unwrap_or_default());
     let both =
         [("volume_attach", was.attach_error, is.attach_error), ("volume_detach", was.detach_error, is.detach_error)];

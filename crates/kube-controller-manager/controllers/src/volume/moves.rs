@@ -8,7 +8,7 @@ use std::time::Duration;
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{Node, PersistentVolume, PersistentVolumeClaim, Pod};
 use local_volumes::HELD;
-use local_volumes::moves::{DEADLINE, INCOMING, MOVE, Move, Phase, SUPERSEDED, TAKEOVER_AFTER};
+use local_volumes::moves::{DEADLINE, MOVE, MOVE_SOURCE_ANNOTATION, Move, Phase, SUPERSEDED, TAKEOVER_AFTER};
 use local_volumes::switch::{self, ACCEPTED, Step};
 use serde_json::json;
 
@@ -18,9 +18,9 @@ use crate::plan::{Guard, Op, Plan, normal, reference, warning};
 use crate::pods;
 
 /// The polling interval, because changes of other PVs do not requeue the source.
-const RECHECK: Duration = Duration::from_secs(1);
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
-pub struct Observed<'a> {
+pub struct ObservedState<'a> {
     /// The PVC that the source PV's `claimRef` names.
     pub claim: Option<&'a PersistentVolumeClaim>,
     /// The node that holds the source PV's data.
@@ -32,7 +32,7 @@ pub struct Observed<'a> {
 }
 
 /// Returns `None` unless the PV is the source of a move that is blocking pods, or still has the deadline annotation.
-pub fn plan(source: &PersistentVolume, observed: &Observed, now: Timestamp) -> Option<Plan> {
+pub fn plan(source: &PersistentVolume, observed: &ObservedState, now: Timestamp) -> Option<Plan> {
     let mut plan = Plan::default();
     let state = Move::of(source).and_then(Result::ok).filter(|_| local_volumes::is_provisioned(source));
     let Some(state) = state.filter(|state| matches!(state.phase, Phase::Paused | Phase::Switching)) else {
@@ -44,26 +44,26 @@ pub fn plan(source: &PersistentVolume, observed: &Observed, now: Timestamp) -> O
     match source.annotation(DEADLINE).and_then(|text| text.parse::<Timestamp>().ok()).filter(|it| *it <= limit) {
         None => plan.push(Op::update(&with_annotation(source, DEADLINE, Some(renewed.to_string())))),
         Some(deadline) if deadline > now => plan.requeue_at(deadline, now),
-        Some(_) if state.phase == Phase::Paused => resolve_paused(source, state, observed, &mut plan),
-        Some(_) => continue_switch(source, &state, observed, &mut plan),
+        Some(_) if state.phase == Phase::Paused => resolve_paused_move(source, state, observed, &mut plan),
+        Some(_) => continue_rebinding(source, &state, observed, &mut plan),
     }
     Some(plan)
 }
 
 /// Rolls back a paused move, unless it depends on another move (`follows`) that is already committed.
-fn resolve_paused(source: &PersistentVolume, mut state: Move, observed: &Observed, plan: &mut Plan) {
+fn resolve_paused_move(source: &PersistentVolume, mut state: Move, observed: &ObservedState, plan: &mut Plan) {
     let leader = state.follows.as_ref().and_then(|name| Move::of(&*(observed.volume)(name)?)?.ok());
     let has_target = (observed.volume)(&state.target).is_some_and(|it| policy(&it) == "Retain" && !it.deleting());
     match leader.filter(|leader| leader.run == state.run) {
-        Some(leader) if leader.phase == Phase::Paused => plan.requeue(RECHECK),
+        Some(leader) if leader.phase == Phase::Paused => plan.requeue(POLL_INTERVAL),
         Some(leader) if leader.is_committed() && has_target => {
             (state.phase, state.follows, state.policy) = (Phase::Switching, None, Some(policy(source).to_owned()));
-            plan.push(Op::update(&with_policy(with_state(source, &state), "Retain")));
+            plan.push(Op::update(&with_policy(with_move_state(source, &state), "Retain")));
         }
         _ => {
             // Clearing the run ID makes the kubelets reject further requests from the command.
             state.run.clear();
-            let resumed = with_annotation(&with_state(source, &state.entering(Phase::Copying)), DEADLINE, None);
+            let resumed = with_annotation(&with_move_state(source, &state.with_phase(Phase::Copying)), DEADLINE, None);
             let message = "The command stopped responding, so pods use the source again. Run `volumes move` again to \
                            continue, or with --abort to delete the partial copy";
             let about = observed.claim.map_or_else(|| reference(source), reference);
@@ -73,7 +73,7 @@ fn resolve_paused(source: &PersistentVolume, mut state: Move, observed: &Observe
 }
 
 /// Plans the next step in rebinding the PVC to the target PV.
-fn continue_switch(source: &PersistentVolume, state: &Move, observed: &Observed, plan: &mut Plan) {
+fn continue_rebinding(source: &PersistentVolume, state: &Move, observed: &ObservedState, plan: &mut Plan) {
     let blocked = |why: String| warning(&reference(source), "VolumeMoveBlocked", why);
     let wanted = state.claim.as_ref().and_then(|claim| codec::from_value::<PersistentVolumeClaim>(claim).ok());
     let (Some(target), Some(wanted)) = ((observed.volume)(&state.target), wanted) else {
@@ -110,11 +110,11 @@ fn continue_switch(source: &PersistentVolume, state: &Move, observed: &Observed,
             let is_misplaced =
                 |pod: &&Arc<Pod>| pods::is_active(pod) && !["", &*state.node].contains(&pods::node_name(pod));
             plan.ops.extend((observed.users)().iter().filter(is_misplaced).map(|pod| Op::delete(&**pod)));
-            let released = with_annotation(&target, INCOMING, None);
+            let released = with_annotation(&target, MOVE_SOURCE_ANNOTATION, None);
             plan.push(Op::update(&with_policy(released, state.policy.as_deref().unwrap_or("Retain"))));
         }
         (Step::Done, claim) => {
-            let retired = with_annotation(&with_state(source, &state.entering(Phase::Moved)), DEADLINE, None);
+            let retired = with_annotation(&with_move_state(source, &state.with_phase(Phase::Moved)), DEADLINE, None);
             let message =
                 format!("Finished an interrupted move to {}; the old copy {} is kept", state.node, source.name());
             let about = claim.map_or_else(|| reference(source), reference);
@@ -127,7 +127,7 @@ fn continue_switch(source: &PersistentVolume, state: &Move, observed: &Observed,
         }
         _ => {}
     }
-    plan.requeue(RECHECK);
+    plan.requeue(POLL_INTERVAL);
 }
 
 /// Whether the node has the source's data and has not marked it as superseded. Older kubelets never mark it, and are
@@ -145,7 +145,7 @@ fn with_annotation(volume: &PersistentVolume, key: &str, value: Option<String>) 
     changed
 }
 
-fn with_state(source: &PersistentVolume, state: &Move) -> PersistentVolume {
+fn with_move_state(source: &PersistentVolume, state: &Move) -> PersistentVolume {
     with_annotation(source, MOVE, Some(json!(state).to_string()))
 }
 
@@ -171,10 +171,10 @@ mod tests {
     }
 
     fn plan_at(second: i64, source: &PersistentVolume, leader: Option<PersistentVolume>, node: Value) -> Plan {
-        let target = object(json!({"metadata": {"name": "new", "annotations": {INCOMING: "old"}}}));
+        let target = object(json!({"metadata": {"name": "new", "annotations": {MOVE_SOURCE_ANNOTATION: "old"}}}));
         let (target, node) = (with_policy(target, "Retain"), object(json!({"metadata": {"annotations": node}})));
         let volume = |name: &str| if name == "new" { Some(target.clone()) } else { leader.clone() }.map(Arc::new);
-        let observed = Observed { claim: None, node: Some(&node), volume: &volume, users: &Vec::new };
+        let observed = ObservedState { claim: None, node: Some(&node), volume: &volume, users: &Vec::new };
         plan(source, &observed, at(second)).unwrap_or_default()
     }
 

@@ -20,7 +20,7 @@ pub(crate) fn waits_for_pod(class: &StorageClass) -> bool {
 pub(super) fn plan(claim: &PersistentVolumeClaim, class: &StorageClass, node: Option<&Node>, plan: &mut Plan) {
     let about = reference(claim);
     if let Some(plugin) = csi_translation::Plugin::named(&class.provisioner) {
-        return request_external(claim, plugin.driver(), plan);
+        return request_external_provisioning(claim, plugin.driver(), plan);
     }
     if class.provisioner.starts_with("kubernetes.io/") {
         let message = format!("no volume plugin matched name: {}", class.provisioner);
@@ -28,7 +28,7 @@ pub(super) fn plan(claim: &PersistentVolumeClaim, class: &StorageClass, node: Op
     }
     let provisioner = &*class.provisioner;
     if !local_volumes::is_built_in(provisioner) {
-        return request_external(claim, provisioner, plan);
+        return request_external_provisioning(claim, provisioner, plan);
     }
     if let Some(what) = unsupported_feature(claim) {
         let message = format!("{provisioner} only provisions empty directories and does not support {what}");
@@ -72,7 +72,7 @@ pub(super) fn unsupported_feature(claim: &PersistentVolumeClaim) -> Option<&'sta
     asked.into_iter().find_map(|(is_asked, what)| is_asked.then_some(what))
 }
 
-fn request_external(claim: &PersistentVolumeClaim, provisioner: &str, plan: &mut Plan) {
+fn request_external_provisioning(claim: &PersistentVolumeClaim, provisioner: &str, plan: &mut Plan) {
     let message = format!(
         "Waiting for a volume to be created either by the external provisioner '{provisioner}' or manually by the system \
          administrator. If volume creation is delayed, please verify that the provisioner is running and correctly \
@@ -173,7 +173,11 @@ mod tests {
     fn a_waiting_claim_names_its_provisioner() {
         let annotations = BTreeMap::from(PROVISIONER_ANNOTATIONS.map(|name| (name, "example.com/p")));
         let mut op = Plan::default();
-        request_external(&object(json!({"metadata": {"annotations": annotations}})), "example.com/p", &mut op);
+        request_external_provisioning(
+            &object(json!({"metadata": {"annotations": annotations}})),
+            "example.com/p",
+            &mut op,
+        );
         assert!(op.ops.is_empty() && event_lines(&op)[0].starts_with("ExternalProvisioning"), "{op:?}");
     }
 }

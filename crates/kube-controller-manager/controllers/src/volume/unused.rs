@@ -19,7 +19,7 @@ pub fn plan(claim: &PersistentVolumeClaim, pods: &[Arc<Pod>], now: Timestamp) ->
     let mut plan = Plan::default();
     let Some(old) = claim.status.as_ref().filter(|_| !claim.deleting()) else { return plan };
     let known = old.conditions.iter().flatten().find(|condition| condition.type_ == UNUSED);
-    let (status, reason, message) = match pods.iter().any(|pod| references(pod, claim)) {
+    let (status, reason, message) = match pods.iter().any(|pod| references_pvc(pod, claim)) {
         true => ("False", IN_USE, "A pod is currently referencing this PVC"),
         false => ("True", NOT_IN_USE, "No pods are currently referencing this PVC"),
     };
@@ -42,7 +42,7 @@ pub fn plan(claim: &PersistentVolumeClaim, pods: &[Arc<Pod>], now: Timestamp) ->
 }
 
 /// Removes the condition while its gate is off. Otherwise a PVC that is used again would stay marked as unused.
-pub fn remove(claim: &PersistentVolumeClaim) -> Plan {
+pub fn remove_condition(claim: &PersistentVolumeClaim) -> Plan {
     let is_ours = |condition: &PersistentVolumeClaimCondition| {
         condition.type_ == UNUSED && matches!(condition.reason.as_deref(), Some(IN_USE | NOT_IN_USE))
     };
@@ -56,7 +56,7 @@ pub fn remove(claim: &PersistentVolumeClaim) -> Plan {
 }
 
 /// Unscheduled and terminating pods count. Pods that have succeeded or failed do not.
-fn references(pod: &Pod, claim: &PersistentVolumeClaim) -> bool {
+fn references_pvc(pod: &Pod, claim: &PersistentVolumeClaim) -> bool {
     let mut own = pods::volumes(pod).filter(|volume| volume.ephemeral.is_none() || claim.controlled_by(pod.uid()));
     !pods::is_terminal(pod) && own.any(|volume| claim_of(pod, volume).as_deref() == Some(claim.name()))
 }
@@ -80,7 +80,7 @@ mod tests {
 
     #[test]
     fn without_the_gate_the_condition_is_removed() {
-        let written = |conditions| status(&remove(&object(json!({"status": {"conditions": conditions}}))));
+        let written = |conditions| status(&remove_condition(&object(json!({"status": {"conditions": conditions}}))));
         let resizing = json!({"type": "Resizing", "status": "True"});
         let unused = json!({"type": "Unused", "status": "True", "reason": NOT_IN_USE});
         assert_eq!(written(json!([unused, resizing])), Some(json!({"conditions": [resizing]})));

@@ -35,7 +35,7 @@ fn sync(world: &mut World) {
     let Some(found) = world.get::<DaemonSet>(NAME) else { return };
     let revisions = world.list::<ControllerRevision>();
     let name_taken = |name: &str| revisions.iter().any(|revision| revision.name() == name);
-    let observed = daemon_set::Observed {
+    let observed = daemon_set::ObservedState {
         set: &found,
         nodes: &world.list::<Node>(),
         pods: &world.list::<Pod>(),

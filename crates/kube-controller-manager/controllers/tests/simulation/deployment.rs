@@ -55,7 +55,7 @@ fn sync_some_set(world: &mut World) {
     }
     let set = sets[world.rng.random_range(0..sets.len())].clone();
     let pods = world.list::<Pod>();
-    let observed = replica_set::Observed { set: &set, pods: &pods, related: &pods, failure: None };
+    let observed = replica_set::ObservedState { set: &set, pods: &pods, related: &pods, failure: None };
     let plan = replica_set::plan(&observed, world.now);
     world.apply(&plan);
 }

@@ -1,5 +1,5 @@
 use controllers::Kind;
-use controllers::garbage::{Graph, Node, OwnerState};
+use controllers::garbage::{Graph, GraphNode, OwnerState};
 use controllers::plan::{Op, Propagation};
 use k8s_openapi::api::core::v1::ConfigMap;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{ObjectMeta, OwnerReference};
@@ -12,12 +12,12 @@ use crate::world::{World, kind_of};
 /// Returns a graph of all objects, which are added in random order.
 fn graph(world: &mut World) -> (Graph, Vec<String>) {
     let kind: Kind = kind_of::<ConfigMap>();
-    let mut nodes: Vec<Node> =
-        world.list::<ConfigMap>().iter().map(|object| Node::new(&kind, &object.metadata)).collect();
+    let mut nodes: Vec<GraphNode> =
+        world.list::<ConfigMap>().iter().map(|object| GraphNode::new(&kind, &object.metadata)).collect();
     let mut graph = Graph::default();
     while !nodes.is_empty() {
         let node = nodes.swap_remove(world.rng.random_range(0..nodes.len()));
-        graph.observe(node);
+        graph.add_or_update(node);
     }
     let uids = world.list::<ConfigMap>().iter().filter_map(|object| object.metadata.uid.clone()).collect();
     (graph, uids)

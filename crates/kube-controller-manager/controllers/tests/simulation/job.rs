@@ -31,7 +31,8 @@ fn new(completions: i32, parallelism: i32, backoff_limit: i32, mode: &str) -> Jo
 fn sync(world: &mut World) {
     let Some(found) = world.get::<Job>(NAME) else { return };
     let pods = world.list::<Pod>();
-    let plan = job::plan(&job::Observed { job: &found, pods: &pods }, &mut job::FailureBackoff::default(), world.now);
+    let plan =
+        job::plan(&job::ObservedState { job: &found, pods: &pods }, &mut job::FailureBackoff::default(), world.now);
     world.apply(&plan);
 }
 

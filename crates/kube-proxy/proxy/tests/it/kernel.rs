@@ -57,7 +57,7 @@ fn new_proxier(case: Case) -> (Proxier, ServiceHealth) {
     let periods = Periods { min_sync: Duration::from_millis(10), flush_check: Duration::from_millis(50) };
     let metrics = daemon::metrics::Metrics::default().register(Metrics::register);
     let health = Arc::new(ProxyHealth::new(DEADLINE));
-    (Proxier::new(case.config(), periods, health.clone(), metrics.of(case.family)), ServiceHealth::new(health))
+    (Proxier::new(case.config(), periods, health.clone(), metrics.for_family(case.family)), ServiceHealth::new(health))
 }
 
 /// Runs `test` while a proxier runs, which starts with the Service of `spec` and the endpoint [`POD`].
@@ -69,7 +69,7 @@ async fn with_proxier(case: Case, spec: Value, test: impl AsyncFnOnce(&Proxier))
     let testing = async {
         let kernel = KernelRules { mode: case.mode, family: case.family };
         let deadline = Instant::now() + DEADLINE;
-        let probe = Model::new(case.config()).probe();
+        let probe = Model::new(case.config()).flush_check();
         while !kernel.is_intact(&probe).await.expect("the kernel answers") {
             assert!(Instant::now() < deadline, "no rules were written");
         }
@@ -245,7 +245,7 @@ fn a_client_keeps_its_endpoint_with_affinity_and_only_then() {
         let mut sync = async |affinity: &str, hosts: &[u8]| {
             model.apply_service(&case.service(json!({"sessionAffinity": affinity})));
             model.apply_slice(&case.slice(hosts));
-            kernel.write(&model.full_sync(&kernel.observe().await.expect("read"))).await.expect("written");
+            kernel.write(&model.full_sync(&kernel.read_existing().await.expect("read"))).await.expect("written");
             let endpoint = |_| talk(&open(case.vip(), DEADLINE).expect("a connection")).expect("an answer").endpoint;
             (0..100).map(endpoint).collect::<std::collections::BTreeSet<IpAddr>>()
         };
@@ -304,7 +304,7 @@ fn a_thousand_chains_are_written_twice_and_removed() {
         model.apply_slice(&big);
         model.apply_slice(&case.slice(&[POD]));
         for _ in 0..2 {
-            kernel.write(&model.full_sync(&kernel.observe().await.expect("read"))).await.expect("written");
+            kernel.write(&model.full_sync(&kernel.read_existing().await.expect("read"))).await.expect("written");
             eventually("service", from_node(case, POD), || connect(case.vip())).await;
         }
         kernel.remove().await.expect("removed");
@@ -407,10 +407,10 @@ fn a_flushed_shared_chain_is_detected() {
             ),
         };
         for chain in chains {
-            kernel.write(&model.full_sync(&kernel.observe().await.expect("read"))).await.expect("written");
-            assert!(kernel.is_intact(&model.probe()).await.expect("read"), "{case:?}: before {chain}");
+            kernel.write(&model.full_sync(&kernel.read_existing().await.expect("read"))).await.expect("written");
+            assert!(kernel.is_intact(&model.flush_check()).await.expect("read"), "{case:?}: before {chain}");
             command(&format!("{flush} {chain}"));
-            assert!(!kernel.is_intact(&model.probe()).await.expect("read"), "{case:?}: {chain}");
+            assert!(!kernel.is_intact(&model.flush_check()).await.expect("read"), "{case:?}: {chain}");
         }
     });
 }

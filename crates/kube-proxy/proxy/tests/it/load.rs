@@ -48,7 +48,7 @@ async fn change(case: Case, model: &mut Model, number: usize) {
     model.apply_service(&case.service(json!({"type": "NodePort", "sessionAffinity": affinity})));
     model.apply_slice(&case.slice(&hosts));
     let sync = match number % 10 {
-        0 => model.full_sync(&kernel.observe().await.expect("the rules are read")),
+        0 => model.full_sync(&kernel.read_existing().await.expect("the rules are read")),
         _ => model.sync(),
     };
     assert!(sync.restore.is_some(), "change {number} changes something");

@@ -2,20 +2,20 @@
 
 use std::collections::BTreeSet;
 
-use super::chain::{AFFINITY, ClientKind, Lookup};
+use super::chain::{AFFINITY, ClientKind, VerdictMap};
 use super::transaction::Transaction;
 use crate::config::{Config, Family, NodePortAddresses};
 use crate::names::Protocol;
 
 /// An empty chain that distinguishes our table from another program's with the same name. Increment the number when a
 /// map's type or a hook changes.
-pub(super) const LAYOUT: &str = "layout-2";
+pub(super) const LAYOUT_VERSION_CHAIN: &str = "layout-2";
 /// The set of cluster IPs. Packets to one of them that match no port are rejected.
 pub(super) const CLUSTER_IPS: &str = "cluster-ips";
 const SERVICES: &str = "services";
 const NODE_PORTS: &str = "nodeports";
 const POSTROUTING: &str = "nat-postrouting";
-const SAME_BYTE: &str = "same-byte";
+const EQUAL_BYTE_PAIRS_SET: &str = "same-byte";
 /// The most client and endpoint pairs that are remembered. Further clients are served without session affinity.
 const MAX_AFFINITIES: usize = 262_144;
 
@@ -43,10 +43,10 @@ pub fn nftables_cleanup(family: Family) -> String {
 
 /// Returns input for `nft --check` that fails if the table is gone, or if its hairpin set, one of its base chains or
 /// one of the `others` was flushed. Listing a chain instead would make nft 1.0.6 read every element of every map.
-pub(super) fn probe(config: &Config, others: impl Iterator<Item = String>) -> String {
+pub(super) fn flush_check(config: &Config, others: impl Iterator<Item = String>) -> String {
     let own = chains(config).into_iter().filter(|(_, rules)| !rules.is_empty()).map(|(chain, _)| chain.to_owned());
     let check = |chain: String| format!("add rule {} {chain} index 0 continue\n", table(config.family));
-    let hairpin = format!("delete element {} {SAME_BYTE} {{ 0 . 0 }}\n", table(config.family));
+    let hairpin = format!("delete element {} {EQUAL_BYTE_PAIRS_SET} {{ 0 . 0 }}\n", table(config.family));
     own.chain(others).map(check).chain([hairpin]).collect()
 }
 
@@ -61,7 +61,7 @@ pub(crate) fn chains_in(listing: &str, family: Family) -> BTreeSet<String> {
 ///
 /// An existing table of ours is flushed instead of replaced, which keeps its hooks and its session affinity entries.
 pub(super) fn render(config: &Config, observed: &BTreeSet<String>, out: &mut Transaction) -> BTreeSet<String> {
-    let ours = observed.contains(LAYOUT);
+    let ours = observed.contains(LAYOUT_VERSION_CHAIN);
     out.declare("add table", "");
     if ours {
         out.declare("flush table", "");
@@ -92,7 +92,7 @@ pub(super) fn render(config: &Config, observed: &BTreeSet<String>, out: &mut Tra
 
 fn maps(family: Family) -> Vec<(String, String)> {
     let mut maps = Vec::new();
-    for lookup in Lookup::all() {
+    for lookup in VerdictMap::all() {
         maps.push((lookup.to_string(), format!("{} : verdict", lookup.verdict_key(family))));
         for protocol in [Protocol::Tcp, Protocol::Udp, Protocol::Sctp] {
             let key = lookup.endpoint_key(family, protocol, 1);
@@ -108,9 +108,9 @@ fn sets(family: Family, out: &mut Transaction) {
     out.declare("flush set", CLUSTER_IPS);
     let key = format!("{} saddr . numgen random mod 1", family.nft());
     out.declare("add set", &format!("{AFFINITY} {{ typeof {key}; flags dynamic,timeout; size {MAX_AFFINITIES}; }}"));
-    out.declare("add set", &format!("{SAME_BYTE} {{ typeof @nh,0,8 . @nh,8,8; }}"));
+    out.declare("add set", &format!("{EQUAL_BYTE_PAIRS_SET} {{ typeof @nh,0,8 . @nh,8,8; }}"));
     let pairs: Vec<_> = (0..=u8::MAX).map(|byte| format!("{byte} . {byte}")).collect();
-    out.declare("add element", &format!("{SAME_BYTE} {{ {} }}", pairs.join(", ")));
+    out.declare("add element", &format!("{EQUAL_BYTE_PAIRS_SET} {{ {} }}", pairs.join(", ")));
 }
 
 fn chains(config: &Config) -> [(&'static str, Vec<String>); 8] {
@@ -121,20 +121,20 @@ fn chains(config: &Config) -> [(&'static str, Vec<String>); 8] {
     let localnet = "ip daddr 127.0.0.0/8 ip saddr != 127.0.0.0/8 ct state new ct status & dnat == 0 drop";
     let wrong_port = format!("{} daddr @{CLUSTER_IPS} reject", config.family.nft());
     [
-        (LAYOUT, Vec::new()),
+        (LAYOUT_VERSION_CHAIN, Vec::new()),
         ("nat-prerouting", vec![format!("jump {SERVICES}")]),
         ("nat-output", vec![format!("jump {SERVICES}")]),
-        (SERVICES, [lookups(config, false), node_port_jumps(config), vec![wrong_port]].concat()),
-        (NODE_PORTS, lookups(config, true)),
+        (SERVICES, [map_lookup_rules(config, false), node_port_jumps(config), vec![wrong_port]].concat()),
+        (NODE_PORTS, map_lookup_rules(config, true)),
         (POSTROUTING, postrouting(config)),
         ("filter-input", (config.family == Family::V4).then(|| localnet.to_owned()).into_iter().collect()),
         ("filter-forward", invalid.into_iter().collect()),
     ]
 }
 
-fn lookups(config: &Config, node_port: bool) -> Vec<String> {
+fn map_lookup_rules(config: &Config, node_port: bool) -> Vec<String> {
     let lookup_rule = |client| {
-        let lookup = Lookup { client, node_port };
+        let lookup = VerdictMap { client, node_port };
         format!("{} vmap @{lookup}", lookup.verdict_key(config.family))
     };
     let internal_sources = config.local_detector.nft_if_local().into_iter().chain(["fib saddr type local".to_owned()]);
@@ -153,7 +153,7 @@ fn node_port_jumps(config: &Config) -> Vec<String> {
         }
         NodePortAddresses::Only(addresses) => addresses
             .iter()
-            .filter(|address| config.family.holds(**address) && !address.is_loopback())
+            .filter(|address| config.family.contains(**address) && !address.is_loopback())
             .map(|address| format!("{ip} daddr {address} goto {NODE_PORTS}"))
             .collect(),
     }
@@ -162,7 +162,7 @@ fn node_port_jumps(config: &Config) -> Vec<String> {
 /// The mark is cleared, so that a packet which passes twice, as in a tunnel, is masqueraded only once. Hairpin traffic,
 /// from a pod to itself through a Service, is masqueraded too.
 fn postrouting(config: &Config) -> Vec<String> {
-    let mark = config.mark();
+    let mark = config.masquerade_mark();
     vec![
         format!("meta mark & {mark} != 0 meta mark set meta mark ^ {mark} masquerade fully-random"),
         format!("ct status dnat {} fib saddr type != local masquerade fully-random", hairpin_match(config.family)),
@@ -177,6 +177,6 @@ fn hairpin_match(family: Family) -> String {
         Family::V4 => (96, 32),
         Family::V6 => (64, 128),
     };
-    let same = |bit| format!("@nh,{bit},8 . @nh,{},8 @{SAME_BYTE}", bit + bits);
+    let same = |bit| format!("@nh,{bit},8 . @nh,{},8 @{EQUAL_BYTE_PAIRS_SET}", bit + bits);
     (0..bits / 8).rev().map(|byte| same(source_bit + byte * 8)).collect::<Vec<_>>().join(" ")
 }

@@ -25,12 +25,12 @@ impl ClientKind {
 
 /// One of the four verdict maps, with the maps of endpoints that belong to it. It displays as its name.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) struct Lookup {
+pub(super) struct VerdictMap {
     pub client: ClientKind,
     pub node_port: bool,
 }
 
-impl Lookup {
+impl VerdictMap {
     pub fn all() -> impl Iterator<Item = Self> {
         [false, true].into_iter().flat_map(|node_port| ClientKind::ALL.map(|client| Self { client, node_port }))
     }
@@ -53,7 +53,7 @@ impl Lookup {
     }
 }
 
-impl fmt::Display for Lookup {
+impl fmt::Display for VerdictMap {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match (self.client, self.node_port) {
             (ClientKind::Any, false) => "service-ips",
@@ -65,7 +65,7 @@ impl fmt::Display for Lookup {
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Step {
+pub(super) enum ChainStep {
     /// Drops packets from all other sources.
     Firewall(Vec<IpNet>),
     Masquerade,
@@ -78,7 +78,7 @@ pub(super) enum Step {
         endpoints: Vec<(u32, SocketAddr)>,
     },
     Pick {
-        lookup: Lookup,
+        lookup: VerdictMap,
         protocol: Protocol,
         count: usize,
     },
@@ -88,7 +88,7 @@ pub(super) enum Step {
     Drop,
 }
 
-impl fmt::Display for Step {
+impl fmt::Display for ChainStep {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Firewall(sources) => write!(f, "firewall-{}", hash(&[&format!("{sources:?}")])),
@@ -104,37 +104,37 @@ impl fmt::Display for Step {
     }
 }
 
-pub(super) fn name(steps: &[Step]) -> String {
-    steps.iter().map(Step::to_string).collect::<Vec<_>>().join("/")
+pub(super) fn name(steps: &[ChainStep]) -> String {
+    steps.iter().map(ChainStep::to_string).collect::<Vec<_>>().join("/")
 }
 
-pub(super) fn rules(steps: &[Step], config: &Config) -> Vec<String> {
+pub(super) fn rules(steps: &[ChainStep], config: &Config) -> Vec<String> {
     let (step, rest) = steps.split_first().expect("a chain has a step");
     let (ip, next) = (config.family.nft(), format!("goto {}", name(rest)));
-    let mark = format!("meta mark set meta mark | {}", config.mark());
+    let mark = format!("meta mark set meta mark | {}", config.masquerade_mark());
     match step {
-        Step::Firewall(sources) => {
+        ChainStep::Firewall(sources) => {
             let allowed = sources.iter().map(|source| format!("{ip} saddr {} {next}", source.trunc()));
             allowed.chain(["drop".to_owned()]).collect()
         }
-        Step::Masquerade => vec![format!("{mark} {next}")],
-        Step::MasqueradeUnlessPod => {
+        ChainStep::Masquerade => vec![format!("{mark} {next}")],
+        ChainStep::MasqueradeUnlessPod => {
             let pod = config.local_detector.nft_if_local().map(|pod| format!("{pod} {next}"));
             pod.into_iter().chain([format!("{mark} {next}")]).collect()
         }
-        Step::Affinity { protocol, seconds, endpoints } => {
-            affinity(ip, *protocol, *seconds, endpoints).into_iter().chain([next]).collect()
+        ChainStep::Affinity { protocol, seconds, endpoints } => {
+            affinity_rules(ip, *protocol, *seconds, endpoints).into_iter().chain([next]).collect()
         }
-        Step::Pick { lookup, protocol, count } => pick(config.family, *lookup, *protocol, *count),
-        Step::Reject => vec!["reject".to_owned()],
-        Step::Drop => vec!["drop".to_owned()],
+        ChainStep::Pick { lookup, protocol, count } => pick_endpoint_rules(config.family, *lookup, *protocol, *count),
+        ChainStep::Reject => vec!["reject".to_owned()],
+        ChainStep::Drop => vec!["drop".to_owned()],
     }
 }
 
 /// Returns the rules that pick a random endpoint. A transaction may commit between a packet's two lookups and remove
 /// the chosen slot, so the fallback is slot 0, which is removed last. If that fails too, the packet is dropped, because
 /// conntrack would let an untranslated packet's retransmissions pass as well.
-fn pick(family: Family, lookup: Lookup, protocol: Protocol, count: usize) -> Vec<String> {
+fn pick_endpoint_rules(family: Family, lookup: VerdictMap, protocol: Protocol, count: usize) -> Vec<String> {
     let among = |count| {
         let (key, map) = (lookup.endpoint_key(family, protocol, count), lookup.endpoint_map(protocol));
         format!("dnat {} to {key} map @{map}", family.nft())
@@ -143,7 +143,7 @@ fn pick(family: Family, lookup: Lookup, protocol: Protocol, count: usize) -> Vec
 }
 
 /// nft accepts no constant in a lookup key, so `numgen random mod 1 offset N` stands for the constant N.
-fn affinity(ip: &str, protocol: Protocol, seconds: i32, endpoints: &[(u32, SocketAddr)]) -> Vec<String> {
+fn affinity_rules(ip: &str, protocol: Protocol, seconds: i32, endpoints: &[(u32, SocketAddr)]) -> Vec<String> {
     let key = |number: u32| format!("{ip} saddr . numgen random mod 1 offset {number}");
     let send = |number: u32, address: SocketAddr| {
         let (key, protocol) = (key(number), protocol.as_lower());

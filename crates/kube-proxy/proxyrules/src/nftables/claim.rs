@@ -4,7 +4,7 @@
 use std::collections::BTreeSet;
 use std::net::{IpAddr, SocketAddr};
 
-use super::chain::{ClientKind, Lookup, Step};
+use super::chain::{ChainStep, ClientKind, VerdictMap};
 use crate::config::{Config, LocalDetector};
 use crate::endpoint::Endpoint;
 use crate::names::{Protocol, ServicePortName, endpoint_number};
@@ -19,8 +19,8 @@ pub(super) struct Destination {
 }
 
 impl Destination {
-    pub fn lookup(self, client: ClientKind) -> Lookup {
-        Lookup { client, node_port: self.ip.is_none() }
+    pub fn verdict_map(self, client: ClientKind) -> VerdictMap {
+        VerdictMap { client, node_port: self.ip.is_none() }
     }
 }
 
@@ -35,7 +35,7 @@ pub(super) struct PortClaim {
 
 #[derive(Debug)]
 pub(super) struct Route {
-    pub steps: Vec<Step>,
+    pub steps: Vec<ChainStep>,
     /// The endpoints, indexed by the random number that picks them.
     pub slots: Vec<SocketAddr>,
 }
@@ -49,28 +49,28 @@ impl PortClaim {
     }
 
     /// Returns the chains that this claim's routes pass through, each as its remaining steps.
-    pub fn chains(&self) -> impl Iterator<Item = &[Step]> {
+    pub fn chains(&self) -> impl Iterator<Item = &[ChainStep]> {
         let routes = std::iter::once(&self.default_route).chain(&self.internal_route);
         routes.flat_map(|route| (0..route.steps.len()).map(|first| &route.steps[first..]))
     }
 
     /// Orders conflicting claims, and the lowest wins. A cluster IP beats an external IP, so that no Service can hijack
     /// one, and a claim with endpoints beats one without.
-    pub fn rank(&self) -> (bool, bool, &ServicePortName) {
+    pub fn conflict_rank(&self) -> (bool, bool, &ServicePortName) {
         (self.external, self.default_route.slots.is_empty() && self.internal_route.is_none(), &self.name)
     }
 
-    pub fn keep_slots_of(&mut self, old: &Self) {
-        keep_slots(&old.default_route.slots, &mut self.default_route.slots);
+    pub fn keep_endpoint_order_of(&mut self, old: &Self) {
+        keep_endpoint_order(&old.default_route.slots, &mut self.default_route.slots);
         if let (Some(old), Some(new)) = (&old.internal_route, &mut self.internal_route) {
-            keep_slots(&old.slots, &mut new.slots);
+            keep_endpoint_order(&old.slots, &mut new.slots);
         }
     }
 }
 
 /// Keeps endpoints in their slots, so that adding or removing one moves at most one other: `a b c d` without `a` is `d
 /// b c`.
-fn keep_slots(old: &[SocketAddr], new: &mut Vec<SocketAddr>) {
+fn keep_endpoint_order(old: &[SocketAddr], new: &mut Vec<SocketAddr>) {
     let mut unplaced: BTreeSet<_> = new.iter().copied().collect();
     let kept: Vec<_> = (0..new.len()).map(|slot| unplaced.take(old.get(slot)?)).collect();
     *new = kept.into_iter().filter_map(|kept| kept.or_else(|| unplaced.pop_first())).collect();
@@ -79,10 +79,10 @@ fn keep_slots(old: &[SocketAddr], new: &mut Vec<SocketAddr>) {
 pub(super) fn claims(port: &ResolvedPort<'_>, config: &Config) -> Vec<(Destination, PortClaim)> {
     let service = port.service;
     let at = |ip, port| Destination { ip, protocol: service.protocol, port };
-    let mut claims = vec![internal(port, at(Some(service.cluster_ip), service.port), config)];
+    let mut claims = vec![cluster_ip_claim(port, at(Some(service.cluster_ip), service.port), config)];
     // These come before the external IPs, so that the source ranges apply to an address that is both.
     if !service.load_balancer_ips.is_empty() {
-        let firewall = service.allowed_sources(&config.node_ips).map(Step::Firewall);
+        let firewall = service.allowed_sources(&config.node_ips).map(ChainStep::Firewall);
         let ips = service.load_balancer_ips.iter();
         claims.extend(ips.map(|ip| external(port, at(Some(*ip), service.port), firewall.as_ref(), config)));
     }
@@ -95,14 +95,14 @@ pub(super) fn claims(port: &ResolvedPort<'_>, config: &Config) -> Vec<(Destinati
 
 /// Returns the claim for a cluster IP. Traffic that is not from a pod is masqueraded, because replies from another node
 /// could not be routed back.
-fn internal(port: &ResolvedPort<'_>, destination: Destination, config: &Config) -> (Destination, PortClaim) {
+fn cluster_ip_claim(port: &ResolvedPort<'_>, destination: Destination, config: &Config) -> (Destination, PortClaim) {
     let masquerade = match config.local_detector {
-        _ if config.masquerade_all => Some(Step::Masquerade),
+        _ if config.masquerade_all => Some(ChainStep::Masquerade),
         LocalDetector::Unknown => None,
-        _ => Some(Step::MasqueradeUnlessPod),
+        _ => Some(ChainStep::MasqueradeUnlessPod),
     };
     let endpoints = port.used.of_policy(port.service.internal_local);
-    let default_route = route(port, destination.lookup(ClientKind::Any), masquerade, endpoints);
+    let default_route = route(port, destination.verdict_map(ClientKind::Any), masquerade, endpoints);
     (destination, PortClaim { name: port.service.name.clone(), external: false, default_route, internal_route: None })
 }
 
@@ -111,17 +111,17 @@ fn internal(port: &ResolvedPort<'_>, destination: Destination, config: &Config) 
 fn external(
     port: &ResolvedPort<'_>,
     destination: Destination,
-    firewall: Option<&Step>,
+    firewall: Option<&ChainStep>,
     config: &Config,
 ) -> (Destination, PortClaim) {
     let local = port.service.external_local;
-    let through = |client, masquerade: Option<Step>, endpoints| {
-        route(port, destination.lookup(client), firewall.cloned().into_iter().chain(masquerade), endpoints)
+    let through = |client, masquerade: Option<ChainStep>, endpoints| {
+        route(port, destination.verdict_map(client), firewall.cloned().into_iter().chain(masquerade), endpoints)
     };
-    let default_route = through(ClientKind::Any, (!local).then_some(Step::Masquerade), port.used.of_policy(local));
+    let default_route = through(ClientKind::Any, (!local).then_some(ChainStep::Masquerade), port.used.of_policy(local));
     let masquerade = match config.local_detector {
-        LocalDetector::Unknown => Step::Masquerade,
-        _ => Step::MasqueradeUnlessPod,
+        LocalDetector::Unknown => ChainStep::Masquerade,
+        _ => ChainStep::MasqueradeUnlessPod,
     };
     let internal_route =
         (local && port.used.any).then(|| through(ClientKind::Internal, Some(masquerade), &port.used.cluster));
@@ -130,12 +130,12 @@ fn external(
 
 fn route(
     port: &ResolvedPort<'_>,
-    lookup: Lookup,
-    first: impl IntoIterator<Item = Step>,
+    lookup: VerdictMap,
+    first: impl IntoIterator<Item = ChainStep>,
     endpoints: &[&Endpoint],
 ) -> Route {
     if endpoints.is_empty() {
-        let refusal = if port.used.any { Step::Drop } else { Step::Reject };
+        let refusal = if port.used.any { ChainStep::Drop } else { ChainStep::Reject };
         return Route { steps: vec![refusal], slots: Vec::new() };
     }
     let protocol = port.service.protocol;
@@ -143,8 +143,8 @@ fn route(
     let affinity = port.service.affinity_seconds.map(|seconds| {
         let name = port.service.name.to_string();
         let numbered = |address: &SocketAddr| (endpoint_number(&name, protocol, &address.to_string()), *address);
-        Step::Affinity { protocol, seconds, endpoints: slots.iter().map(numbered).collect() }
+        ChainStep::Affinity { protocol, seconds, endpoints: slots.iter().map(numbered).collect() }
     });
-    let pick = Step::Pick { lookup, protocol, count: slots.len() };
+    let pick = ChainStep::Pick { lookup, protocol, count: slots.len() };
     Route { steps: first.into_iter().chain(affinity).chain([pick]).collect(), slots }
 }

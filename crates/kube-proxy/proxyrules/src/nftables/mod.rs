@@ -26,12 +26,12 @@ use std::sync::Arc;
 pub(crate) use base::chains_in;
 pub use base::nftables_cleanup;
 
-use self::chain::{ClientKind, Step};
+use self::chain::{ChainStep, ClientKind};
 use self::claim::{Destination, PortClaim};
 use self::transaction::Transaction;
 use crate::config::Config;
 use crate::names::ServiceKey;
-use crate::sync::Sync;
+use crate::sync::SyncCommands;
 use crate::topology::ResolvedPort;
 
 #[derive(Debug, Default)]
@@ -43,14 +43,14 @@ pub(crate) struct Nftables {
     /// The claim that the kernel has for each destination that was changed since the last sync.
     written: BTreeMap<Destination, Option<Arc<PortClaim>>>,
     /// The chains in the kernel, with the number of routes through each.
-    chains: BTreeMap<Vec<Step>, usize>,
+    chains: BTreeMap<Vec<ChainStep>, usize>,
     /// The cluster IPs in the kernel, with the number of ports of each.
     cluster_ips: HashMap<IpAddr, usize>,
 }
 
 impl Nftables {
     /// Replaces the ports of a Service. `ports` is empty if it was deleted.
-    pub fn replace(&mut self, key: &ServiceKey, ports: &[ResolvedPort<'_>], config: &Config) {
+    pub fn replace_service(&mut self, key: &ServiceKey, ports: &[ResolvedPort<'_>], config: &Config) {
         for destination in self.destinations.remove(key).unwrap_or_default() {
             self.mark_changed(destination);
             let Some(claims) = self.claims.get_mut(&destination) else { continue };
@@ -61,24 +61,24 @@ impl Nftables {
         }
         for (destination, mut claim) in ports.iter().flat_map(|port| claim::claims(port, config)) {
             if let Some(written) = self.mark_changed(destination) {
-                claim.keep_slots_of(written);
+                claim.keep_endpoint_order_of(written);
             }
             let claims = self.claims.entry(destination).or_default();
             claims.push(Arc::new(claim));
-            claims.sort_by(|a, b| a.rank().cmp(&b.rank()));
+            claims.sort_by(|a, b| a.conflict_rank().cmp(&b.conflict_rank()));
             self.destinations.entry(key.clone()).or_default().push(destination);
         }
     }
 
     /// Writes only the changed elements, and adds or deletes the chains that became used or unused.
-    pub fn changes(&mut self, config: &Config) -> Sync {
+    pub fn partial_sync(&mut self, config: &Config) -> SyncCommands {
         let mut transaction = Transaction::new(config);
-        let mut uses = BTreeMap::<&[Step], isize>::new();
+        let mut uses = BTreeMap::<&[ChainStep], isize>::new();
         let mut ports = BTreeMap::<IpAddr, isize>::new();
         let written = std::mem::take(&mut self.written);
         for (destination, old) in &written {
             let (old, new) = (old.as_deref(), self.claims.get(destination).map(|claims| &*claims[0]));
-            transaction.replace(*destination, old, new);
+            transaction.replace_destination(*destination, old, new);
             count_port(&mut ports, *destination, old, -1);
             count_port(&mut ports, *destination, new, 1);
             old.into_iter().flat_map(PortClaim::chains).for_each(|chain| *uses.entry(chain).or_default() -= 1);
@@ -96,18 +96,18 @@ impl Nftables {
             }
         }
         self.write_cluster_ips(ports, &mut transaction);
-        Sync { prepare: prepare.finish(), restore: transaction.finish(), stale_flows: Vec::new() }
+        SyncCommands { prepare: prepare.finish(), restore: transaction.finish(), stale_flows: Vec::new() }
     }
 
     /// Writes the whole table over the one that has the `observed` chains.
-    pub fn full_sync(&mut self, config: &Config, observed: &BTreeSet<String>) -> Sync {
+    pub fn full_sync(&mut self, config: &Config, observed: &BTreeSet<String>) -> SyncCommands {
         self.written.clear();
         self.cluster_ips.clear();
         let mut ports = BTreeMap::new();
         let mut transaction = Transaction::new(config);
-        let mut uses = BTreeMap::<&[Step], usize>::new();
+        let mut uses = BTreeMap::<&[ChainStep], usize>::new();
         for (destination, claims) in &self.claims {
-            transaction.replace(*destination, None, Some(&claims[0]));
+            transaction.replace_destination(*destination, None, Some(&claims[0]));
             count_port(&mut ports, *destination, Some(&claims[0]), 1);
             claims[0].chains().for_each(|chain| *uses.entry(chain).or_default() += 1);
         }
@@ -118,29 +118,29 @@ impl Nftables {
         for chain in self.chains.keys() {
             let name = chain::name(chain);
             transaction.add_chain(&name, &chain::rules(chain, config));
-            if !stale.remove(&name) && observed.contains(base::LAYOUT) {
+            if !stale.remove(&name) && observed.contains(base::LAYOUT_VERSION_CHAIN) {
                 prepare.add_chain(&name, &chain::rules(chain, config));
             }
         }
         stale.into_iter().for_each(|chain| transaction.delete_chain(chain));
-        Sync { prepare: prepare.finish(), restore: transaction.finish(), stale_flows: Vec::new() }
+        SyncCommands { prepare: prepare.finish(), restore: transaction.finish(), stale_flows: Vec::new() }
     }
 
     /// Returns the check for flushed rules. It skips affinity and firewall chains, because every Service may have its
     /// own.
-    pub fn probe(&self, config: &Config) -> String {
-        let is_own = |step: &Step| matches!(step, Step::Affinity { .. } | Step::Firewall(_));
+    pub fn flush_check(&self, config: &Config) -> String {
+        let is_own = |step: &ChainStep| matches!(step, ChainStep::Affinity { .. } | ChainStep::Firewall(_));
         let shared = self.chains.keys().map(Vec::as_slice).filter(|steps| !steps.iter().any(is_own));
-        base::probe(config, shared.map(chain::name)) + &self.probe_maps(config)
+        base::flush_check(config, shared.map(chain::name)) + &self.map_flush_check(config)
     }
 
     /// Checks the maps with deletions, which fail if a map was flushed. One destination of each kind is enough.
-    fn probe_maps(&self, config: &Config) -> String {
+    fn map_flush_check(&self, config: &Config) -> String {
         let (mut transaction, mut kinds) = (Transaction::new(config), BTreeSet::new());
         for (to, claims) in self.claims.iter().filter(|(to, _)| !self.written.contains_key(to)) {
             let routes = ClientKind::ALL.map(|client| claims[0].route(client).map(|route| route.slots.is_empty()));
             if kinds.insert((to.ip.is_some(), to.protocol, routes)) {
-                transaction.replace(*to, Some(&claims[0]), None);
+                transaction.replace_destination(*to, Some(&claims[0]), None);
             }
         }
         self.cluster_ips.keys().take(1).for_each(|ip| transaction.set_cluster_ip(*ip, false));

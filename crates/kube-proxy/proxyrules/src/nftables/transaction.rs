@@ -10,7 +10,7 @@ use super::claim::{Destination, PortClaim, Route};
 use crate::config::Config;
 
 /// The longest comment that nft accepts.
-const MAX_COMMENT: usize = 128;
+const MAX_COMMENT_BYTES: usize = 128;
 
 /// Collects commands, and orders them so that nothing refers to an object that does not exist.
 #[derive(Debug, Default)]
@@ -56,12 +56,12 @@ impl Transaction {
     }
 
     /// Updates the map elements of a destination whose active claim changes from `old` to `new`.
-    pub fn replace(&mut self, destination: Destination, old: Option<&PortClaim>, new: Option<&PortClaim>) {
+    pub fn replace_destination(&mut self, destination: Destination, old: Option<&PortClaim>, new: Option<&PortClaim>) {
         for client in ClientKind::ALL {
             let (old, new) = (ClaimRoute::of(old, client), ClaimRoute::of(new, client));
             if old.is_some() || new.is_some() {
                 self.replace_verdict(destination, client, old, new);
-                self.replace_slots(destination, client, ClaimRoute::slots(old), ClaimRoute::slots(new));
+                self.replace_endpoints(destination, client, ClaimRoute::endpoints(old), ClaimRoute::endpoints(new));
             }
         }
     }
@@ -76,7 +76,7 @@ impl Transaction {
         if old.map(|old| (&old.claim.name, &old.route.steps)) == new.map(|new| (&new.claim.name, &new.route.steps)) {
             return;
         }
-        let map = to.lookup(client).to_string();
+        let map = to.verdict_map(client).to_string();
         let key = format!("{}{} . {}", address(to), to.protocol.as_lower(), to.port);
         if old.is_some() {
             let _ = writeln!(self.deleted.entry(map.clone()).or_default(), "  {key},");
@@ -84,12 +84,12 @@ impl Transaction {
         if let Some(ClaimRoute { claim, route }) = new {
             let (name, chain) = (claim.name.to_string(), chain::name(&route.steps));
             let elements = self.added.entry(map).or_default();
-            let _ = writeln!(elements, "  {key} comment \"{name:.MAX_COMMENT$}\" : goto {chain},");
+            let _ = writeln!(elements, "  {key} comment \"{name:.MAX_COMMENT_BYTES$}\" : goto {chain},");
         }
     }
 
-    fn replace_slots(&mut self, to: Destination, client: ClientKind, old: &[SocketAddr], new: &[SocketAddr]) {
-        let map = to.lookup(client).endpoint_map(to.protocol);
+    fn replace_endpoints(&mut self, to: Destination, client: ClientKind, old: &[SocketAddr], new: &[SocketAddr]) {
+        let map = to.verdict_map(client).endpoint_map(to.protocol);
         let key = format!("{}{}", address(to), to.port);
         let deleted = self.deleted.entry(map.clone()).or_default();
         for (slot, _) in old.iter().enumerate().filter(|(slot, old)| new.get(*slot) != Some(old)) {
@@ -131,7 +131,7 @@ impl<'a> ClaimRoute<'a> {
         claim.and_then(|claim| Some(Self { claim, route: claim.route(client)? }))
     }
 
-    fn slots(side: Option<Self>) -> &'a [SocketAddr] {
+    fn endpoints(side: Option<Self>) -> &'a [SocketAddr] {
         side.map_or(&[], |side| &side.route.slots)
     }
 }

@@ -2,7 +2,7 @@
 
 use k8s_openapi::api::core::v1::Service;
 use k8s_openapi::api::discovery::v1::EndpointSlice;
-use proxyrules::{Model, Observed, ServiceKey};
+use proxyrules::{Model, ObservedChains, ServiceKey};
 use serde_json::json;
 
 use crate::fixture::{config, model, service, slice_of};
@@ -20,7 +20,7 @@ fn endpoints(ips: &[&str]) -> EndpointSlice {
 
 fn synced(ips: &[&str]) -> Model {
     let mut model = model(config(), &[udp_service()], &[endpoints(ips)]);
-    assert_eq!(model.full_sync(&Observed::default()).stale_flows, []);
+    assert_eq!(model.full_sync(&ObservedChains::default()).stale_flows, []);
     model
 }
 
@@ -84,6 +84,6 @@ fn flows_survive_draining_but_not_a_port_change() {
 fn a_full_sync_ends_the_flows_of_a_service_that_has_just_gone() {
     let mut model = synced(&["10.1.0.1"]);
     model.delete_service(&ServiceKey::new("ns1", "svc1"));
-    let flows = model.full_sync(&Observed::default()).stale_flows;
+    let flows = model.full_sync(&ObservedChains::default()).stale_flows;
     assert_eq!(Vec::from_iter(flows.iter().map(|flow| flow.port)), [30053, 53]);
 }

@@ -2,7 +2,7 @@
 
 use k8s_openapi::api::core::v1::Service;
 use k8s_openapi::api::discovery::v1::EndpointSlice;
-use proxyrules::{Config, Family, LocalDetector, Model, Observed};
+use proxyrules::{Config, Family, LocalDetector, Model, ObservedChains};
 use serde_json::{Value, json};
 
 pub const NODE: &str = "node-a";
@@ -69,7 +69,7 @@ pub fn model(config: Config, services: &[Service], slices: &[EndpointSlice]) -> 
 
 /// Returns the restore input of the first sync on a node without rules.
 pub fn rules(config: Config, services: &[Service], slices: &[EndpointSlice]) -> String {
-    model(config, services, slices).full_sync(&Observed::default()).restore.expect("a full sync writes")
+    model(config, services, slices).full_sync(&ObservedChains::default()).restore.expect("a full sync writes")
 }
 
 fn merge(into: &mut Value, from: Value) {

@@ -1,7 +1,7 @@
 //! A sync writes the chains that changed and deletes the ones that went, and leaves the rest alone.
 
 use k8s_openapi::api::discovery::v1::EndpointSlice;
-use proxyrules::{Config, Observed, ServiceKey, cleanup};
+use proxyrules::{Config, ObservedChains, ServiceKey, cleanup};
 use serde_json::json;
 
 use crate::fixture::{NODE, config, model, rules, service, slice, with_ingress};
@@ -16,7 +16,7 @@ fn an_added_endpoint_rewrites_only_its_service() {
     let other = slice("ns2", "svc2", &[("10.180.0.9", "a", json!({}))]);
     let services = [service("ns1", "svc1", "172.30.0.41", json!({})), service("ns2", "svc2", "172.30.0.42", json!({}))];
     let mut model = model(config(), &services, &[one, other]);
-    model.full_sync(&Observed::default());
+    model.full_sync(&ObservedChains::default());
     assert_eq!(model.sync().restore, None, "nothing changed");
 
     model.apply_slice(&slice("ns1", "svc1", &[("10.180.0.1", "a", json!({})), ("10.180.0.2", "a", json!({}))]));
@@ -33,7 +33,7 @@ fn an_added_endpoint_rewrites_only_its_service() {
 fn a_deleted_service_leaves_no_chain() {
     let services = [service("ns1", "svc1", "172.30.0.41", json!({}))];
     let mut model = model(config(), &services, &[slice("ns1", "svc1", &[("10.180.0.1", "a", json!({}))])]);
-    model.full_sync(&Observed::default());
+    model.full_sync(&ObservedChains::default());
     model.delete_service(&ServiceKey::new("ns1", "svc1"));
     let restore = model.sync().restore.expect("a change");
     assert!(restore.contains("-X KUBE-SVC-XPGD46QRK7WJZT7O\n"), "{restore}");
@@ -48,7 +48,8 @@ fn a_full_sync_adds_missing_jumps_and_removes_stale_chains() {
     let save = "*nat\n:PREROUTING ACCEPT [0:0]\n:KUBE-SVC-AAAAAAAAAAAAAAAA - [0:0]\n:KUBE-SERVICES - [0:0]\n\
                 :COX-PODNET-MASQ - [0:0]\n\
                 -A PREROUTING -m comment --comment \"kubernetes service portals\" -j KUBE-SERVICES\nCOMMIT\n";
-    let restore = model(config(), &[], &[]).full_sync(&Observed::parse(save)).restore.expect("a full sync writes");
+    let restore =
+        model(config(), &[], &[]).full_sync(&ObservedChains::parse(save)).restore.expect("a full sync writes");
     assert!(restore.contains("-X KUBE-SVC-AAAAAAAAAAAAAAAA\n"));
     assert!(!restore.contains("-I PREROUTING"), "it is there");
     assert!(restore.contains("-I OUTPUT -m comment --comment \"kubernetes service portals\" -j KUBE-SERVICES\n"));
@@ -74,7 +75,7 @@ fn a_large_cluster_rewrites_one_bucket_and_a_small_one_has_none() {
     };
     let config = Config { compact_above: 2, ..config() };
     let mut model = model(config, &[], &[]);
-    model.full_sync(&Observed::default());
+    model.full_sync(&ObservedChains::default());
     let mut add = |n| {
         let (service, slice) = numbered(n);
         model.apply_service(&service);
@@ -97,7 +98,7 @@ fn a_large_cluster_rewrites_one_bucket_and_a_small_one_has_none() {
 fn a_service_without_endpoints_rewrites_one_bucket_of_a_large_cluster() {
     let numbered = |n: u8| service("ns", &format!("svc{n}"), &format!("172.30.0.{n}"), json!({}));
     let mut model = model(Config { compact_above: 0, ..config() }, &[1, 2, 3].map(numbered), &[]);
-    model.full_sync(&Observed::default());
+    model.full_sync(&ObservedChains::default());
     model.apply_service(&numbered(130));
     let restore = model.sync().restore.expect("a change");
     assert_eq!(chains_named(&restore), ["KUBE-SVC-IPS-2"]);
@@ -128,7 +129,7 @@ fn many_chains_are_written_in_the_order_of_the_jumps_to_them() {
 #[test]
 fn a_huge_change_has_all_chains_fetched_at_once() {
     let mut model = model(config(), &[service("ns", "svc", "172.30.0.41", json!({}))], &[]);
-    model.full_sync(&Observed::default());
+    model.full_sync(&ObservedChains::default());
     for (endpoints, expected) in [(1000, false), (6000, true)] {
         model.apply_slice(&local_slice(endpoints));
         assert_eq!(model.sync().restore.expect("a change").contains("\n-S\n"), expected);
@@ -141,7 +142,7 @@ fn a_health_check_is_open_and_counts_whatever_the_first_port_has() {
     let spec =
         json!({"type": "LoadBalancer", "externalTrafficPolicy": "Local", "healthCheckNodePort": 30000, "ports": ports});
     let mut model = model(config(), &[service("ns", "svc", "172.30.0.41", spec)], &[local_slice(2)]);
-    let restore = model.full_sync(&Observed::default()).restore.expect("a full sync writes");
+    let restore = model.full_sync(&ObservedChains::default()).restore.expect("a full sync writes");
     assert!(restore.contains("--dport 30000 -j ACCEPT"), "{restore}");
     assert_eq!(Vec::from_iter(model.health_check_ports().map(|(_, check)| check.local_endpoints)), [2]);
 }
@@ -149,5 +150,5 @@ fn a_health_check_is_open_and_counts_whatever_the_first_port_has() {
 #[test]
 fn load_balancer_ips_count_against_the_port_limit() {
     let service = with_ingress(service("ns", "svc", "172.30.0.41", json!({})), "1.2.3.4");
-    assert_eq!(proxyrules::bounds::ports_of_service(&service), 50_000);
+    assert_eq!(proxyrules::bounds::service_port_limit(&service), 50_000);
 }

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use proxyrules::Sync;
+use proxyrules::SyncCommands;
 
 #[derive(Debug, Default, Clone, PartialEq, Eq)]
 pub struct NftTable {
@@ -12,13 +12,13 @@ pub struct NftTable {
 }
 
 impl NftTable {
-    pub fn of(sync: &Sync) -> Self {
+    pub fn of(sync: &SyncCommands) -> Self {
         let mut table = Self::default();
         table.write(sync);
         table
     }
 
-    pub fn write(&mut self, sync: &Sync) {
+    pub fn write(&mut self, sync: &SyncCommands) {
         for text in sync.prepare.iter().chain(&sync.restore) {
             text.replace("\n  ", " ").replace(",\n}", " }").lines().for_each(|command| self.execute(command));
             let rules = self.chains.values().flatten();

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use k8s_openapi::api::core::v1::Service;
 use k8s_openapi::api::discovery::v1::EndpointSlice;
-use proxyrules::{Config, Family, Mode, Model, Observed, ServiceKey, Sync};
+use proxyrules::{Config, Family, Mode, Model, ObservedChains, ServiceKey, SyncCommands};
 use serde_json::json;
 
 use crate::fixture::{NODE, config, model, service, slice, with_ingress};
@@ -22,7 +22,7 @@ fn at(name: &str, hosts: impl IntoIterator<Item = u64>) -> EndpointSlice {
 
 fn synced(services: &[Service], slices: &[EndpointSlice]) -> (Model, NftTable) {
     let mut model = model(nftables(), services, slices);
-    let table = NftTable::of(&model.full_sync(&Observed::default()));
+    let table = NftTable::of(&model.full_sync(&ObservedChains::default()));
     (model, table)
 }
 
@@ -30,9 +30,9 @@ fn synced(services: &[Service], slices: &[EndpointSlice]) -> (Model, NftTable) {
 fn an_endpoint_less_moves_one_other_at_most() {
     let services = [service("ns", "a", "172.30.0.1", json!({})), service("ns", "b", "172.30.0.2", json!({}))];
     let (mut model, _) = synced(&services, &[at("a", 1..=9), at("b", 1..=9)]);
-    assert_eq!(model.sync(), Sync::default(), "nothing changed");
+    assert_eq!(model.sync(), SyncCommands::default(), "nothing changed");
     model.apply_slice(&at("a", 2..=9));
-    let Sync { prepare, restore, .. } = model.sync();
+    let SyncCommands { prepare, restore, .. } = model.sync();
     insta::assert_snapshot!([prepare.expect("the first of 8 endpoints"), restore.expect("a change")].join("# then\n"));
 }
 
@@ -52,8 +52,8 @@ fn a_contested_address_goes_to_its_owner_and_then_to_the_next() {
 fn a_full_sync_writes_over_our_table_and_replaces_anothers() {
     let (_, mut table) = synced(&[service("ns", "a", "172.30.0.1", json!({}))], &[at("a", [1])]);
     let (mut restarted, empty) = synced(&[], &[]);
-    let mut over = |listing: &str| restarted.full_sync(&Observed::parse_nftables(listing, Family::V4));
-    let deletes = |sync: &Sync| sync.restore.as_ref().is_some_and(|text| text.contains("delete table"));
+    let mut over = |listing: &str| restarted.full_sync(&ObservedChains::parse_nftables(listing, Family::V4));
+    let deletes = |sync: &SyncCommands| sync.restore.as_ref().is_some_and(|text| text.contains("delete table"));
     let sync = over(&table.listing());
     table.write(&sync);
     assert!(!deletes(&sync));

@@ -2,7 +2,7 @@
 
 use k8s_openapi::api::core::v1::Service;
 use k8s_openapi::api::discovery::v1::EndpointSlice;
-use proxyrules::{Config, Mode, NodePortAddresses, Observed};
+use proxyrules::{Config, Mode, NodePortAddresses, ObservedChains};
 use serde_json::{Value, json};
 
 use crate::fixture::{NODE, NODE_IP, config, model, rules, service, slice, with_ingress};
@@ -32,7 +32,7 @@ impl BothModes {
         Self {
             compact: Tables::load(&rules(Config { compact_above: 0, ..config.clone() }, &services, &slices), &LOCAL),
             iptables: Tables::load(&rules(config, &services, &slices), &LOCAL),
-            nftables: NftTable::of(&nftables.full_sync(&Observed::default())),
+            nftables: NftTable::of(&nftables.full_sync(&ObservedChains::default())),
         }
     }
 

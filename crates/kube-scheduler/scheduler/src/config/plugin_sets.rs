@@ -19,7 +19,7 @@ const PRE_FILTER_PLUGINS: &[&str] = &[
     "NodeDeclaredFeatures",
 ];
 /// The plugins that, if enabled at the first point, must also be enabled at the second. Others work either way.
-const REQUIRED_POINTS: [(&str, &str, &[&str]); 4] = [
+const EXTENSION_POINT_DEPENDENCIES: [(&str, &str, &[&str]); 4] = [
     ("filter", "preFilter", PRE_FILTER_PLUGINS),
     ("score", "preScore", &["TaintToleration", "PodTopologySpread", "InterPodAffinity"]),
     ("filter", "reserve", RESERVING_PLUGINS),
@@ -35,7 +35,7 @@ pub fn check(sets: &BTreeMap<&str, PluginSet>) -> anyhow::Result<()> {
         let is_common = sets.get("multiPoint").is_none_or(|set| set.is_enabled(plugin, true));
         sets.get(point).map_or(is_common, |set| set.is_enabled(plugin, is_common))
     };
-    for (point, needed, names) in REQUIRED_POINTS {
+    for (point, needed, names) in EXTENSION_POINT_DEPENDENCIES {
         for &plugin in names {
             let is_consistent = !is_on(point, plugin) || is_on(needed, plugin);
             ensure!(is_consistent, "plugins.{needed}: {plugin} must be enabled here because it is enabled at {point}");

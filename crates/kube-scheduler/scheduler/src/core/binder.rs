@@ -30,7 +30,7 @@ pub const TABLE: &[&dyn Binder] =
     &[&dynamic_resources::DynamicResources, &volume_binding::VolumeBinding, &default_binder::DefaultBinder];
 
 /// The API requests of a binder, or `None` if it skips the pod. An error appears in the pod's events and status.
-pub type Requests<'a, T = ()> = Option<BoxFuture<'a, Result<T, String>>>;
+pub type BinderFuture<'a, T = ()> = Option<BoxFuture<'a, Result<T, String>>>;
 
 /// The default implementations do nothing.
 pub trait Binder: Debug + Sync {
@@ -51,17 +51,17 @@ pub trait Binder: Debug + Sync {
     /// Called when the pod will not be bound to the node. All binders run in reverse order, even if `reserve` did not.
     fn unreserve(&self, _uid: &str, _node: &str) {}
 
-    fn pre_bind<'a>(&self, _writer: &'a Writer, _binding: &'a Binding) -> Requests<'a> {
+    fn pre_bind<'a>(&self, _writer: &'a Writer, _binding: &'a Binding) -> BinderFuture<'a> {
         None
     }
 
     /// The first binder that returns requests binds the pod. An extender with a `bindVerb` takes precedence.
-    fn bind<'a>(&self, _writer: &'a Writer, _binding: &'a Binding) -> Requests<'a, BindResult> {
+    fn bind<'a>(&self, _writer: &'a Writer, _binding: &'a Binding) -> BinderFuture<'a, BindResult> {
         None
     }
 
     /// A failure is only logged.
-    fn post_bind<'a>(&self, _writer: &'a Writer, _binding: &'a Binding) -> Requests<'a> {
+    fn post_bind<'a>(&self, _writer: &'a Writer, _binding: &'a Binding) -> BinderFuture<'a> {
         None
     }
 }
@@ -77,7 +77,7 @@ pub struct Binders {
 
 impl Binders {
     pub fn new(profile: &Profile, table: &[&'static dyn Binder]) -> Self {
-        let at = |point| table.iter().copied().filter(|binder| profile.has(point, binder.name())).collect();
+        let at = |point| table.iter().copied().filter(|binder| profile.has_plugin(point, binder.name())).collect();
         Self {
             reserve: at(Point::Reserve),
             pre_bind: at(Point::PreBind),

@@ -57,8 +57,8 @@ impl Core {
             self.queue.force_retry(&pod.uid, now);
         }
         let event = if was_nominated.is_some() { "UnschedulablePodUpdate" } else { "UnschedulablePodAdd" };
-        if let Some(place) = self.queue.put(pod, gated, now) {
-            self.metrics.record_incoming(event, &[place]);
+        if let Some(place) = self.queue.add_or_update(pod, gated, now) {
+            self.metrics.record_incoming_pods(event, &[place]);
         }
         self.metrics.update_queue_gauges(&mut self.queue);
     }
@@ -157,7 +157,7 @@ impl Core {
     /// Handles a DeviceClass event. `class` is `None` for a deletion.
     pub fn device_class_changed(&mut self, name: &str, class: Option<&DeviceClass>, now: Instant) {
         // A DeviceClass decides whether DRA serves an extended resource, which changes cached filter results.
-        self.algorithm.invalidate();
+        self.algorithm.clear_cache();
         self.devices_changed(|devices| devices.set_class(name, class), now);
     }
 
@@ -170,7 +170,7 @@ impl Core {
     /// Handles a PodGroup event. `object` is `None` for a deletion.
     pub fn group_changed(&mut self, key: Key, object: Option<Arc<PodGroup>>, now: Instant) {
         let Some(groups) = &mut self.groups else { return };
-        let affected = groups.set_object(key, object, &self.queue, now);
+        let affected = groups.set_pod_group(key, object, &self.queue, now);
         self.update_gating(affected, now);
     }
 
@@ -200,7 +200,7 @@ impl Core {
             } else {
                 self.restore_nomination(&pod);
             }
-            self.queue.put(pod, gated, now);
+            self.queue.add_or_update(pod, gated, now);
         }
         self.metrics.update_queue_gauges(&mut self.queue);
     }
@@ -227,14 +227,14 @@ impl Core {
                     return false;
                 }
                 let profile = self.profiles.get(pod);
-                let hint = |plugin| profile.is_some_and(|profile| profile.hint(plugin, pod, event));
+                let hint = |plugin| profile.is_some_and(|profile| profile.queueing_hint(plugin, pod, event));
                 plugins.is_empty()
                     || match timed.take() {
                         Some(metrics) => plugins.iter().any(|plugin| metrics.time_hint(plugin, event.name(), hint)),
                         None => plugins.iter().copied().any(hint),
                     }
             });
-            self.metrics.record_incoming(event.name(), &places);
+            self.metrics.record_incoming_pods(event.name(), &places);
         }
         self.metrics.update_queue_gauges(&mut self.queue);
     }

@@ -40,7 +40,7 @@ impl Core {
         let post = match response {
             Ok(victims) => select_candidate(&self.snapshot, &victims),
             Err(error) => {
-                self.queue.fail(&pod.uid, Failure::Error, now);
+                self.queue.requeue_failed(&pod.uid, Failure::Error, now);
                 return Some(Report::new(pod, "SchedulerError", error));
             }
         };

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use k8s_openapi::api::resource::v1::ResourceClaim;
-use scheduling::devices::{Step, extended_status};
+use scheduling::devices::{ClaimStep, extended_status};
 use scheduling::framework::Permit;
 use scheduling::plugins::dynamic_resources;
 use scheduling::schedule::still_fits;
@@ -73,8 +73,8 @@ impl Core {
             }
             Some((plugin, Permit::Wait(timeout))) if waited < timeout => {
                 self.waiting_pods.add(&mut self.snapshot, pod, node, now).wait_for_permit(since.unwrap_or(now));
-                self.queue.wait(&pod.uid, plugin, timeout - waited, now);
-                return Some(Effect::BindVolumes(VolumeSelection::of_node(pod.clone(), node.clone())));
+                self.queue.wait_for_plugin(&pod.uid, plugin, timeout - waited, now);
+                return Some(Effect::BindVolumes(VolumeSelection::nomination_only(pod.clone(), node.clone())));
             }
             Some((plugin, Permit::Wait(timeout))) => {
                 (plugin, format!("rejected due to timeout after waiting {timeout:?} at plugin {plugin}"))
@@ -94,7 +94,7 @@ impl Core {
         }
         self.release_node(&pod, now);
         let reason = if failure == Failure::Error { "SchedulerError" } else { "Unschedulable" };
-        self.queue.fail(&pod.uid, failure, now);
+        self.queue.requeue_failed(&pod.uid, failure, now);
         Effect::Report(Report::clearing_nomination(pod, reason, message))
     }
 
@@ -126,7 +126,7 @@ impl Core {
             self.volumes_changed(|storage| volumes::revert_pvs(storage, &selection.volumes), now);
         }
         for key in selection.claims.iter().map(|name| (selection.pod.namespace.clone(), name.clone())) {
-            if let Some(original) = self.assumed_pvcs.original(&key) {
+            if let Some(original) = self.assumed_pvcs.original_pvc(&key) {
                 self.claim_changed(key, Some(original), now);
             }
         }
@@ -140,7 +140,7 @@ impl Core {
         self.waiting_pods.record_wait(&pod, "Error", &self.profiles, &self.metrics, now);
         self.metrics.record_volume_error();
         self.release_node(&pod, now);
-        self.queue.fail(&pod.uid, Failure::Error, now);
+        self.queue.requeue_failed(&pod.uid, Failure::Error, now);
         let message = format!("running PreBind plugin \"VolumeBinding\": binding volumes: {error}");
         Report::clearing_nomination(pod, "SchedulerError", message)
     }
@@ -153,12 +153,12 @@ impl Core {
             // Nothing was written, and `reserve` has already returned the pod to the queue.
         } else if outcomes.iter().any(|outcome| outcome.error.is_some()) {
             self.release_node(&writes.pod, now);
-            self.queue.fail(uid, Failure::Error, now);
-        } else if matches!(&writes.steps[..], [Step::Discard(claim)] if is_cached(claim)) {
+            self.queue.requeue_failed(uid, Failure::Error, now);
+        } else if matches!(&writes.steps[..], [ClaimStep::Discard(claim)] if is_cached(claim)) {
             // The informer's event for the deleted ResourceClaim will requeue the pod.
-            self.queue.fail(uid, Failure::Unschedulable(vec![dynamic_resources::NAME]), now);
+            self.queue.requeue_failed(uid, Failure::Unschedulable(vec![dynamic_resources::NAME]), now);
         } else {
-            self.queue.resume(uid, now);
+            self.queue.return_to_active(uid, now);
         }
         for (step, ClaimWriteResult { claim, error }) in writes.steps.iter().zip(outcomes) {
             if step.claim().metadata.uid.is_none() {
@@ -193,7 +193,7 @@ impl Core {
         if gone {
             self.queue.remove(uid);
         } else {
-            self.queue.fail(uid, Failure::Error, now);
+            self.queue.requeue_failed(uid, Failure::Error, now);
         }
         self.requeue(Event::AssignedPodDeleted(&binding.pod), now);
     }

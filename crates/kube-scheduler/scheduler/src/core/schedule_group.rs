@@ -9,7 +9,7 @@ use std::time::Instant;
 use api::workloads::PodGroup;
 use scheduling::plugins::volume_binding;
 use scheduling::post_filter::{Nomination, PostFilter};
-use scheduling::storage::Claims;
+use scheduling::storage::PvcBindingState;
 use scheduling::{Outcome, PodInfo};
 
 use super::{Core, Effect, GroupResult};
@@ -24,7 +24,7 @@ use crate::{devices, volumes};
 
 const INCOMPLETE: &str = "pod group is missing or has too few pods";
 const AWAITS_CLAIMS: &str = "pod group is waiting for its PVCs or ResourceClaims";
-const AWAITS_VICTIMS: &str = "pod group is waiting for preempted pods to terminate";
+const AWAITING_VICTIMS_MESSAGE: &str = "pod group is waiting for preempted pods to terminate";
 const MIXED: &str = "pods in the pod group specify different schedulers in spec.schedulerName";
 const UNSCHEDULABLE: &str = "pod group is unschedulable";
 
@@ -34,7 +34,7 @@ type Placements = Vec<(Popped, Placement)>;
 impl Core {
     pub(super) fn schedule_group(&mut self, first: Popped, now: Instant) -> Effect {
         let (pod, started) = (first.pod.clone(), Instant::now());
-        let group = self.groups.as_ref().and_then(|groups| groups.pending(&pod, &self.cache));
+        let group = self.groups.as_ref().and_then(|groups| groups.pending_group(&pod, &self.cache));
         let group = group.expect("the pod needs a group cycle");
         let is_busy =
             |uid: &str| self.queue.is_in_flight_or_after_error(uid) || self.waiting_pods.provisioning_failed(uid);
@@ -67,7 +67,7 @@ impl Core {
             (self.reserve_members(placed, started, now), Some(AWAITS_CLAIMS))
         } else {
             let preempt = placed.iter().filter(|(_, placement)| !placement.is_unschedulable()).count() >= group.needed;
-            let reason = if preempt { AWAITS_VICTIMS } else { UNSCHEDULABLE };
+            let reason = if preempt { AWAITING_VICTIMS_MESSAGE } else { UNSCHEDULABLE };
             (self.reject_members(placed, reason, preempt, now), Some(reason))
         };
         if rounds.is_inconclusive() && failure.is_some() {
@@ -82,7 +82,7 @@ impl Core {
     /// Skips the cycle because a member names another scheduler, is in flight, or has failed with an error. The group
     /// is retried when that member is deleted or has its own next cycle.
     fn postpone_group(&mut self, group: PendingGroup, pod: Arc<PodInfo>, now: Instant) -> Effect {
-        self.queue.fail(&pod.uid, Failure::Unschedulable(vec![volume_binding::NAME]), now);
+        self.queue.requeue_failed(&pod.uid, Failure::Unschedulable(vec![volume_binding::NAME]), now);
         let (reason, mut effects) = (if group.has_mixed_schedulers { MIXED } else { AWAITS_CLAIMS }, Vec::new());
         if group.has_mixed_schedulers {
             self.release_node(&pod, now);
@@ -94,7 +94,7 @@ impl Core {
     /// Whether the pod's volumes and devices are ready on `node`, and the `permit` plugins allow the binding.
     fn can_bind(&self, pod: &PodInfo, node: &str) -> bool {
         let (profiles, snapshot, seed) = (&self.profiles, &self.snapshot, self.algorithm.next_seed());
-        volumes::pvc_status(profiles, &snapshot.storage, pod) == Claims::Bound
+        volumes::pvc_status(profiles, &snapshot.storage, pod) == PvcBindingState::Bound
             && devices::pending_steps(profiles, snapshot, pod, node, seed).is_ok_and(|steps| steps.is_empty())
             && profiles.run_permit(snapshot, pod, node).is_none()
     }
@@ -107,7 +107,7 @@ impl Core {
         let mut effects = Vec::new();
         for (popped, placement) in placed {
             let Placement::Fits(node) = placement else {
-                self.queue.resume(&popped.pod.uid, now);
+                self.queue.return_to_active(&popped.pod.uid, now);
                 continue;
             };
             self.metrics.record_permit_wait("Success", self.waiting_pods.waited(&popped.pod.uid, now));
@@ -130,7 +130,7 @@ impl Core {
                         self.waiting_pods.add(&mut self.snapshot, &popped.pod, node, now);
                     }
                     let plugins = [volume_binding::NAME].into_iter().chain(placement.unschedulable_plugins()).collect();
-                    self.queue.fail(&popped.pod.uid, Failure::Unschedulable(plugins), now);
+                    self.queue.requeue_failed(&popped.pod.uid, Failure::Unschedulable(plugins), now);
                 }
             }
         }
@@ -144,7 +144,7 @@ impl Core {
         let reject = |(popped, placement): (Popped, _)| self.reject_member(popped.pod, placement, reason, preempt, now);
         let reports = Vec::from_iter(placed.into_iter().map(reject));
         for report in reports.iter().filter(|report| report.release.is_none()) {
-            self.queue.fail(&report.pod.uid, Failure::Unschedulable(plugins.iter().copied().collect()), now);
+            self.queue.requeue_failed(&report.pod.uid, Failure::Unschedulable(plugins.iter().copied().collect()), now);
         }
         reports.into_iter().map(Effect::Report).collect()
     }
@@ -187,7 +187,7 @@ impl Core {
     ) {
         exchange.record_responses(choices, victims);
         let members = std::mem::take(&mut exchange.members);
-        members.iter().for_each(|popped| self.queue.resume(&popped.pod.uid, now));
+        members.iter().for_each(|popped| self.queue.return_to_active(&popped.pod.uid, now));
         if let Some(rounds) = members.first().and_then(|popped| self.groups.as_mut()?.extender_rounds(&popped.pod)) {
             *rounds = exchange;
         }

@@ -26,8 +26,8 @@ impl Core {
                 return Some(popped);
             }
             self.release_node(&popped.pod, now);
-            self.queue.resume(&popped.pod.uid, now);
-            self.queue.put(popped.pod, true, now);
+            self.queue.return_to_active(&popped.pod.uid, now);
+            self.queue.add_or_update(popped.pod, true, now);
         }
     }
 
@@ -59,17 +59,17 @@ impl Core {
         let (result, effect) = match choice {
             FilterResponse::Nodes(_) => {
                 // Several pods wait for extenders at once. With their old scores, all would select the same node.
-                let rescore = |profile| self.algorithm.rescore(profile, &self.snapshot, &pod, request.seed);
+                let rescore = |profile| self.algorithm.rescore_nodes(profile, &self.snapshot, &pod, request.seed);
                 let feasible = self.profiles.get(&pod).map(rescore).unwrap_or_default();
                 let Some(node) = choice.select_node(feasible, request.seed) else {
-                    self.queue.fail(&pod.uid, Failure::Error, now);
+                    self.queue.requeue_failed(&pod.uid, Failure::Error, now);
                     return None;
                 };
                 return Some(self.reserve_and_permit(node, request.popped, request.started, now));
             }
             FilterResponse::Unfit(_) => ("unschedulable", self.handle_extender_rejection(&request, &choice, now)),
             FilterResponse::Failed(error) => {
-                self.queue.fail(&pod.uid, Failure::Error, now);
+                self.queue.requeue_failed(&pod.uid, Failure::Error, now);
                 ("error", Effect::Report(Report::new(pod.clone(), "SchedulerError", error)))
             }
         };
@@ -82,7 +82,7 @@ impl Core {
         // A nominated node that fits is the only candidate. Clear the nomination, so that the retry tries other nodes.
         if self.snapshot.nomination(&pod.uid).is_some_and(|node| request.candidates.contains(&node.into())) {
             self.clear_nomination(&pod, None, now);
-            self.queue.fail(&pod.uid, Failure::Error, now);
+            self.queue.requeue_failed(&pod.uid, Failure::Error, now);
             let message = "a scheduler extender rejected the pod's nominated node".to_owned();
             return Effect::Report(Report::clearing_nomination(pod, "Unschedulable", message));
         }
@@ -99,7 +99,7 @@ impl Core {
     fn handle_no_feasible_node(&mut self, pod: Arc<PodInfo>, outcome: Outcome, now: Instant) -> Effect {
         match outcome {
             Outcome::Unfit(diagnosis, PostFilter { candidates, .. })
-                if !candidates.is_empty() && extender::any_preempts_for(&self.extenders, &pod) =>
+                if !candidates.is_empty() && extender::any_handles_preemption(&self.extenders, &pod) =>
             {
                 Effect::ProcessPreemption(PreemptRequest { pod, candidates, diagnosis, clock: self.snapshot.clock() })
             }
@@ -127,7 +127,7 @@ impl Core {
         };
         // The pod stays in flight during a deallocation, so that it is not bound with the devices being released.
         if post.release.is_none() {
-            self.queue.fail(&pod.uid, failure, now);
+            self.queue.requeue_failed(&pod.uid, failure, now);
         }
         let PostFilter { nomination, victims, release, .. } = post;
         Report { pod, reason, message, nomination, victims, demoted, release }
@@ -138,7 +138,7 @@ impl Core {
     pub fn back_off(&mut self, pod: &PodInfo, now: Instant) {
         if self.queue.state(&pod.uid) == Some(State::Unschedulable) {
             self.queue.take(&pod.uid, now);
-            self.queue.fail(&pod.uid, Failure::Error, now);
+            self.queue.requeue_failed(&pod.uid, Failure::Error, now);
         }
     }
 }

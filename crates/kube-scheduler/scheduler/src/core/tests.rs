@@ -1,7 +1,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use scheduling::devices::Step;
+use scheduling::devices::ClaimStep;
 use scheduling::post_filter::Nomination;
 use scheduling::{NodeInfo, PodInfo};
 use serde_json::{Value, json};
@@ -41,7 +41,7 @@ impl Fixture {
     }
 
     fn step(&mut self) -> Option<Effect> {
-        self.core.step(self.now)
+        self.core.run_next_cycle(self.now)
     }
 
     fn binding(&mut self) -> Binding {
@@ -141,7 +141,7 @@ fn a_failed_binding_releases_the_node_and_is_retried() {
     // The resources that `a` released requeue `b`, while `a` backs off.
     assert_eq!(&*fixture.binding().pod.name, "b");
     assert!(fixture.step().is_none());
-    assert_eq!(fixture.core.deadline(), Some(fixture.now + SECOND));
+    assert_eq!(fixture.core.next_wakeup(), Some(fixture.now + SECOND));
     fixture.now += SECOND;
     assert_eq!(&*fixture.report().pod.name, "a");
 }
@@ -252,7 +252,7 @@ fn a_pod_deleted_while_being_bound_leaves_nothing_behind() {
     let binding = fixture.binding();
     fixture.core.pod_deleted(&a, fixture.now);
     fixture.core.binding_failed(&binding, true, fixture.now);
-    assert_eq!((fixture.milli_cpu("n"), fixture.core.deadline()), (0, None));
+    assert_eq!((fixture.milli_cpu("n"), fixture.core.next_wakeup()), (0, None));
     assert_eq!(fixture.core.cache_sizes(), (1, 0, 0));
 }
 
@@ -297,7 +297,7 @@ fn pods_that_share_a_claim_write_it_in_turn_and_room_that_was_kept_comes_free() 
         Some(Effect::WriteClaims(mut writes)) => writes.steps.remove(0),
         other => panic!("expected steps: {other:?}"),
     });
-    assert!(matches!(steps, [Step::Reserve(_), Step::Await(_)]), "{steps:?}");
+    assert!(matches!(steps, [ClaimStep::Reserve(_), ClaimStep::Await(_)]), "{steps:?}");
     assert!(fixture.report().message.contains("Insufficient cpu"));
     fixture.core.pod_deleted(&pods[1], fixture.now);
     assert!(matches!(fixture.step(), Some(Effect::WriteClaims(writes)) if writes.pod.uid == pods[2].uid));
@@ -355,7 +355,7 @@ fn a_pod_deleted_during_binding_is_not_retried() {
     let binding = fixture.binding();
     fixture.pod(&Arc::new(PodInfo { terminating: true, ..(*binding.pod).clone() }));
     fixture.core.binding_failed(&binding, false, fixture.now);
-    assert_eq!((fixture.milli_cpu("n"), fixture.core.deadline()), (0, None));
+    assert_eq!((fixture.milli_cpu("n"), fixture.core.next_wakeup()), (0, None));
 }
 
 #[test]

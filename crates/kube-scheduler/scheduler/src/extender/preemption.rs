@@ -33,7 +33,7 @@ impl Extenders {
             let uids = candidate.victims.iter().map(|victim| victim.uid.to_string()).collect();
             victims.insert(candidate.node.to_string(), (uids, candidate.violations()));
         }
-        for (config, client) in self.all.iter().filter(|(config, _)| config.preempts_for(&request.pod)) {
+        for (config, client) in self.all.iter().filter(|(config, _)| config.handles_preemption(&request.pod)) {
             let body = self.request_body(config, &pod, &victims).await?;
             match post(config, client, &config.preempt_verb, &body).await.and_then(parse_victims) {
                 Ok(remaining) => victims = remaining,

@@ -5,7 +5,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use scheduling::post_filter::{Candidate, Nomination, PostFilter, best};
+use scheduling::post_filter::{Candidate, Nomination, PostFilter, best_candidate};
 use scheduling::{Diagnosis, PodInfo, Snapshot};
 
 /// A request to the extenders to process preemption candidates (upstream's `ProcessPreemption`).
@@ -32,7 +32,7 @@ pub(crate) fn select_candidate(snapshot: &Snapshot, returned: &Victims) -> PostF
     };
     let candidates = Vec::from_iter(returned.iter().filter_map(candidate));
     let mut post = PostFilter { attempted: true, nomination: Nomination::Clear, ..PostFilter::default() };
-    match best(&candidates) {
+    match best_candidate(&candidates) {
         Some(best) => (post.nomination, post.victims) = (Nomination::Set(best.node.clone()), best.victims.clone()),
         None => post.message = "preemption: no candidate node for preemption".into(),
     }

@@ -17,7 +17,7 @@ use crate::extender::victims::{PreemptRequest, Victims, select_candidate};
 use crate::queue::Popped;
 
 /// A group gets one round of extender calls per member, plus this many in case the cluster keeps changing.
-const SPARE_ROUNDS: usize = 8;
+const MAX_EXTRA_ROUNDS: usize = 8;
 
 /// The extender requests of a pod group's scheduling cycle, and the responses of its earlier rounds.
 #[derive(Debug, Default)]
@@ -119,7 +119,7 @@ impl ExtenderRounds {
     }
 
     fn is_out_of_rounds(&self) -> bool {
-        self.rounds >= self.seeds.len() + SPARE_ROUNDS
+        self.rounds >= self.seeds.len() + MAX_EXTRA_ROUNDS
     }
 }
 
@@ -153,7 +153,7 @@ mod tests {
     #[test]
     fn new_nodes_cause_new_requests_until_the_rounds_run_out() {
         let mut rounds = ExtenderRounds::default();
-        for n in 0..SPARE_ROUNDS {
+        for n in 0..MAX_EXTRA_ROUNDS {
             assert!(round(&mut rounds, &[&format!("node-{n}")]).is_some() && rounds.has_requests());
             rounds.record_responses(vec![FilterResponse::Unfit([].into())], Vec::new());
         }

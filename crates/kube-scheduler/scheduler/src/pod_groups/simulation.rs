@@ -5,7 +5,7 @@
 
 use std::sync::Arc;
 
-use scheduling::devices::Step;
+use scheduling::devices::ClaimStep;
 use scheduling::post_filter::Nomination;
 use scheduling::{Outcome, PodInfo, Snapshot};
 
@@ -73,7 +73,7 @@ struct SimulatedPod {
     node: Arc<str>,
     nomination: Option<Box<str>>,
     victims: Vec<Arc<PodInfo>>,
-    device_steps: Vec<Step>,
+    device_steps: Vec<ClaimStep>,
     volumes: SimulatedBindings,
 }
 
@@ -133,7 +133,7 @@ impl<'a> Simulation<'a> {
         let (pod, mut outcome) = (&member.pod, self.schedule(member));
         if let Outcome::Unfit(diagnosis, post) = &mut outcome
             && !post.candidates.is_empty()
-            && extender::any_preempts_for(self.extenders, pod)
+            && extender::any_handles_preemption(self.extenders, pod)
         {
             self.extender_rounds.select_victims(pod, diagnosis, post, self.snapshot);
         }

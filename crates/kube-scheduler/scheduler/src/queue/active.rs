@@ -8,7 +8,7 @@ use std::time::Instant;
 pub type ActiveKey = (Reverse<i64>, Instant, u64);
 
 #[derive(Debug, Default)]
-pub struct Active {
+pub struct ActiveQueue {
     /// The pod UIDs of each namespace that has any.
     by_namespace: HashMap<Box<str>, BTreeMap<ActiveKey, Box<str>>>,
     /// The first pod of each namespace.
@@ -16,7 +16,7 @@ pub struct Active {
     count: usize,
 }
 
-impl Active {
+impl ActiveQueue {
     pub fn insert(&mut self, namespace: &str, key: ActiveKey, uid: &str) {
         self.update_namespace(namespace, |pods| drop(pods.insert(key, uid.into())));
     }
@@ -30,7 +30,7 @@ impl Active {
     }
 
     /// Returns the UID of each namespace's first pod, in queue order.
-    pub fn heads(&self) -> impl Iterator<Item = &str> {
+    pub fn first_per_namespace(&self) -> impl Iterator<Item = &str> {
         self.heads.values().map(|uid| &**uid)
     }
 

@@ -12,7 +12,7 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use kube::Api;
 use kube::api::{DeleteParams, Patch, PatchParams, PostParams, Preconditions};
 use scheduling::PodInfo;
-use scheduling::devices::Step;
+use scheduling::devices::ClaimStep;
 use serde_json::json;
 
 use super::{Writer, error_message};
@@ -41,24 +41,24 @@ impl Writer {
         }
         if let Some(error) = outcomes.iter().find_map(|outcome| outcome.error.as_ref()) {
             let message = format!("running PreBind plugin \"DynamicResources\": {error}");
-            self.report(&Report::clearing_nomination(pod.clone(), "SchedulerError", message)).await;
+            self.report_failure(&Report::clearing_nomination(pod.clone(), "SchedulerError", message)).await;
         }
         outcomes
     }
 
-    async fn execute_step(&self, pod: &PodInfo, step: &Step) -> ClaimWriteResult {
+    async fn execute_step(&self, pod: &PodInfo, step: &ClaimStep) -> ClaimWriteResult {
         let claims = Api::<ResourceClaim>::namespaced(self.client.clone(), &pod.namespace);
         let (claim, name) = (ResourceClaim::clone(step.claim()), name(step.claim()));
         let written = match step {
-            Step::Allocate(_, allocation) => self.allocate(&claims, claim, allocation, pod).await,
-            Step::Reserve(_) => self.put_status(&claims, with_reservation(claim, pod)).await,
-            Step::Await(_) => return ClaimWriteResult::default(),
-            Step::Discard(_) => return self.discard(&claims, &claim).await,
-            Step::Release(_) => self.put_status(&claims, without_reservation(claim, pod)).await,
+            ClaimStep::Allocate(_, allocation) => self.allocate(&claims, claim, allocation, pod).await,
+            ClaimStep::Reserve(_) => self.put_status(&claims, with_reservation(claim, pod)).await,
+            ClaimStep::Await(_) => return ClaimWriteResult::default(),
+            ClaimStep::Discard(_) => return self.delete_generated_claim(&claims, &claim).await,
+            ClaimStep::Release(_) => self.put_status(&claims, without_reservation(claim, pod)).await,
         };
         let Err(error) = written else { return ClaimWriteResult { claim: written.ok().map(Arc::new), error: None } };
         tracing::debug!(pod = pod.key(), claim = name, %error, "failed to write ResourceClaim");
-        let claim = read_back(&claims, name).await.map(Arc::new);
+        let claim = read_after_failed_write(&claims, name).await.map(Arc::new);
         let has_changed =
             claim.as_ref().is_some_and(|now| now.metadata.resource_version != step.claim().metadata.resource_version);
         let is_stale = has_changed
@@ -92,7 +92,7 @@ impl Writer {
     }
 
     /// Deletes a generated ResourceClaim. A conflict or 404 is not an error, because the watch delivers the change.
-    async fn discard(&self, claims: &Api<ResourceClaim>, claim: &ResourceClaim) -> ClaimWriteResult {
+    async fn delete_generated_claim(&self, claims: &Api<ResourceClaim>, claim: &ResourceClaim) -> ClaimWriteResult {
         let (uid, resource_version) = (claim.metadata.uid.clone(), claim.metadata.resource_version.clone());
         let params = DeleteParams::default().preconditions(Preconditions { uid, resource_version });
         self.throttle().await;
@@ -128,7 +128,7 @@ fn without_reservation(mut claim: ResourceClaim, pod: &PodInfo) -> ResourceClaim
 
 /// Reads a ResourceClaim after a failed write. The write may have succeeded, so its devices stay assumed until that is
 /// known.
-async fn read_back(claims: &Api<ResourceClaim>, name: &str) -> Option<ResourceClaim> {
+async fn read_after_failed_write(claims: &Api<ResourceClaim>, name: &str) -> Option<ResourceClaim> {
     for _ in 0..MAX_READ_ATTEMPTS {
         match claims.get_opt(name).await {
             Ok(claim) => return claim,

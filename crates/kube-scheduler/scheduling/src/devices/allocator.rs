@@ -14,14 +14,14 @@ use k8s_openapi::api::resource::v1::{
 
 use super::Devices;
 use super::capacity::{self, Amounts};
-use super::pool::{Generation, PoolDevice, PoolId};
+use super::pool::{PoolDevice, PoolGeneration, PoolId};
 use super::steps::PodClaims;
 use super::subrequest::{Class, PendingClaim, Subrequest};
 use crate::node::NodeInfo;
 use crate::seed::mix;
 
 /// How many devices are tried for one pod on one node. That takes a few milliseconds.
-const MAX_STEPS: usize = 20_000;
+const MAX_SEARCH_STEPS: usize = 20_000;
 /// The maximum length of a request's `firstAvailable`.
 const MAX_ALTERNATIVES: i64 = 8;
 pub(crate) const LIMIT_ERROR: &str = "timed out trying to allocate devices";
@@ -51,7 +51,7 @@ pub(crate) struct Allocation<'a> {
 #[derive(Clone, Copy)]
 struct Candidate<'a> {
     id: &'a PoolId,
-    pool: &'a Generation,
+    pool: &'a PoolGeneration,
     offer: &'a PoolDevice,
 }
 
@@ -72,7 +72,7 @@ struct PickedDevice<'a> {
     amounts: Amounts,
 }
 
-struct Search<'a> {
+struct AllocationSearch<'a> {
     devices: &'a Devices,
     /// The alternatives of each request, with the index of its ResourceClaim.
     requests: Vec<(usize, &'a [(&'a Subrequest, &'a Class)])>,
@@ -105,12 +105,12 @@ pub(crate) fn allocate<'a>(
         .enumerate()
         .flat_map(|(at, of)| of.requests.iter().map(move |subrequests| (at, &subrequests[..])));
     let found = Allocation { wanted, picks: Vec::new(), preference: 0 };
-    let mut search = Search { devices, requests: requests.collect(), candidates, found, steps: 0, budget };
-    Ok(search.satisfy(0)?.then_some(search.found))
+    let mut search = AllocationSearch { devices, requests: requests.collect(), candidates, found, steps: 0, budget };
+    Ok(search.satisfy_requests_from(0)?.then_some(search.found))
 }
 
 /// Rejects a claim that is too large, or that requests all devices of a node that has an `unusable` pool.
-fn check_requests(wanted: &PendingClaim<'_>, unusable: Option<(&PoolId, &Generation)>) -> Result<(), String> {
+fn check_requests(wanted: &PendingClaim<'_>, unusable: Option<(&PoolId, &PoolGeneration)>) -> Result<(), String> {
     if let Some((PoolId { driver, name }, pool)) = unusable
         && let Some((subrequest, _)) =
             wanted.requests.iter().flatten().find(|(subrequest, _)| subrequest.count.is_none())
@@ -125,10 +125,10 @@ fn check_requests(wanted: &PendingClaim<'_>, unusable: Option<(&PoolId, &Generat
         .requests
         .iter()
         .filter_map(|subrequests| subrequests.iter().map(|(subrequest, _)| subrequest.count.unwrap_or(0)).min());
-    check_count(wanted, fewest.fold(0, usize::saturating_add))
+    check_device_count(wanted, fewest.fold(0, usize::saturating_add))
 }
 
-fn check_count(wanted: &PendingClaim<'_>, count: usize) -> Result<(), String> {
+fn check_device_count(wanted: &PendingClaim<'_>, count: usize) -> Result<(), String> {
     if count > MAX_DEVICES {
         let why = format!("number of requested devices {count} exceeds the claim limit of {MAX_DEVICES}");
         return Err(format!("claim {}: {why}", wanted.key()));
@@ -136,21 +136,21 @@ fn check_count(wanted: &PendingClaim<'_>, count: usize) -> Result<(), String> {
     Ok(())
 }
 
-impl<'a> Search<'a> {
+impl<'a> AllocationSearch<'a> {
     /// Satisfies this request and all later ones. If that is impossible, returns false and leaves the picks unchanged.
-    fn satisfy(&mut self, request: usize) -> Result<bool, String> {
+    fn satisfy_requests_from(&mut self, request: usize) -> Result<bool, String> {
         let Some(&(claim, subrequests)) = self.requests.get(request) else { return Ok(true) };
         for (&(subrequest, class), preference) in subrequests.iter().zip((0..=MAX_ALTERNATIVES).rev()) {
             let of = Alternative { claim, subrequest, class };
             let mut selected = Vec::new();
             // As upstream, a selector error counts only if the devices before it do not satisfy the request.
-            let selection = self.select(of, &mut selected);
+            let selection = self.select_devices(of, &mut selected);
             let count = match subrequest.count {
                 Some(count) => count,
                 None => selection.clone().map(|()| selected.len())?,
             };
             if subrequests.len() == 1 {
-                check_count(&self.found.wanted[claim], count)?;
+                check_device_count(&self.found.wanted[claim], count)?;
             }
             let has = self.found.picks.iter().filter(|pick| pick.of.claim == claim).count();
             if (1..=MAX_DEVICES - has).contains(&count) && self.pick(request, of, &Vec::from_iter(&selected), count)? {
@@ -163,7 +163,7 @@ impl<'a> Search<'a> {
     }
 
     /// Collects the matching devices up to the first error. Requests for a count skip devices that are in use.
-    fn select(&mut self, of: Alternative<'a>, selected: &mut Vec<Choice<'a>>) -> Result<(), String> {
+    fn select_devices(&mut self, of: Alternative<'a>, selected: &mut Vec<Choice<'a>>) -> Result<(), String> {
         self.charge_cost(self.candidates.len())?;
         for &candidate in &self.candidates {
             let is_taken = !of.subrequest.is_admin
@@ -172,7 +172,7 @@ impl<'a> Search<'a> {
             if !(is_taken && of.subrequest.count.is_some())
                 && of.subrequest.selects(of.class, candidate.offer, self.budget)?
             {
-                let amounts = capacity::consumed(&of.subrequest.capacity, candidate.offer.device());
+                let amounts = capacity::consumed_capacity(&of.subrequest.capacity, candidate.offer.device());
                 selected.extend(amounts.map(|amounts| (candidate, amounts)));
             }
         }
@@ -187,7 +187,7 @@ impl<'a> Search<'a> {
     /// Picks `left` of these devices, trying each combination once, and continues with the next request.
     fn pick(&mut self, request: usize, of: Alternative<'a>, from: &[&Choice<'a>], left: usize) -> Result<bool, String> {
         if left == 0 {
-            return self.satisfy(request + 1);
+            return self.satisfy_requests_from(request + 1);
         }
         self.charge_cost(from.len())?;
         // Filter out unavailable devices first, to prune combinations that cannot be completed.
@@ -218,23 +218,23 @@ impl<'a> Search<'a> {
 
     fn charge_cost(&mut self, steps: usize) -> Result<(), String> {
         self.steps += steps;
-        let most = MAX_STEPS + self.candidates.len() * self.requests.len();
+        let most = MAX_SEARCH_STEPS + self.candidates.len() * self.requests.len();
         if self.steps > most { Err(LIMIT_ERROR.to_owned()) } else { self.budget.charge_cost(steps) }
     }
 
-    fn picks_of(&self, pool: &PoolId, device: &Device) -> impl Iterator<Item = &PickedDevice<'a>> + Clone {
+    fn picks_of_device(&self, pool: &PoolId, device: &Device) -> impl Iterator<Item = &PickedDevice<'a>> + Clone {
         let picks = self.found.picks.iter();
         picks.filter(move |pick| pick.device.id == pool && pick.device.offer.device().name == device.name)
     }
 
     fn is_used(&self, pool: &PoolId, device: &Device) -> bool {
         !self.devices.shares(pool, &device.name).is_empty()
-            || self.picks_of(pool, device).any(|pick| !pick.of.subrequest.is_admin)
+            || self.picks_of_device(pool, device).any(|pick| !pick.of.subrequest.is_admin)
     }
 
     fn is_free(&self, of: Alternative<'_>, Candidate { id, pool, offer }: Candidate<'_>, amounts: &Amounts) -> bool {
         let device = offer.device();
-        let picks = self.picks_of(id, device);
+        let picks = self.picks_of_device(id, device);
         if !offer.is_shared() && picks.clone().any(|pick| pick.of.claim == of.claim) {
             return false;
         }
@@ -252,7 +252,7 @@ impl<'a> Search<'a> {
 
     /// Whether the device satisfies its ResourceClaim's constraints, given the devices picked so far.
     fn meets_constraints(&self, of: Alternative<'_>, offer: &PoolDevice) -> bool {
-        let constraints = api::devices::requested(self.found.wanted[of.claim].claim)
+        let constraints = api::devices::device_claim(self.found.wanted[of.claim].claim)
             .into_iter()
             .flat_map(|of| of.constraints.iter().flatten());
         constraints.filter(|constraint| of.subrequest.is_named_in(&constraint.requests)).all(|constraint| {
@@ -280,7 +280,7 @@ impl Allocation<'_> {
                 opaque: given.opaque.clone(),
             }));
         }
-        let own = api::devices::requested(self.wanted[claim].claim)
+        let own = api::devices::device_claim(self.wanted[claim].claim)
             .into_iter()
             .flat_map(|devices| devices.config.iter().flatten());
         let own = own.filter(|given| {

@@ -6,7 +6,7 @@ use api::quantity::Quantity;
 use k8s_openapi::api::resource::v1::{CapacityRequestPolicyRange, Device, DeviceCapacity};
 use k8s_openapi::apimachinery::pkg::api::resource::Quantity as Text;
 
-use super::pool::Generation;
+use super::pool::PoolGeneration;
 
 pub(super) type Amounts = BTreeMap<String, Quantity>;
 
@@ -19,7 +19,7 @@ fn parse_quantity(text: &Text) -> Quantity {
 }
 
 /// Returns how much of each capacity a request consumes, or `None` if even an unused device would be too small.
-pub(super) fn consumed(requested: &Amounts, device: &Device) -> Option<Amounts> {
+pub(super) fn consumed_capacity(requested: &Amounts, device: &Device) -> Option<Amounts> {
     let has = |name: &String| device.capacity.as_ref().is_some_and(|all| all.contains_key(name));
     let each = device.capacity.iter().flatten().map(|(name, capacity)| {
         let consumed_amount = round_to_policy(requested.get(name).copied(), capacity)?;
@@ -64,7 +64,7 @@ pub(super) fn shares_fit<'a>(device: &Device, shares: impl Iterator<Item = &'a A
 }
 
 /// Whether the pool's counters have room for `device` beside those that are in use.
-pub(super) fn counters_allow(pool: &Generation, device: &Device, is_used: impl Fn(&Device) -> bool) -> bool {
+pub(super) fn counters_allow(pool: &PoolGeneration, device: &Device, is_used: impl Fn(&Device) -> bool) -> bool {
     let sets = || pool.slices.iter().flat_map(|slice| slice.spec.shared_counters.iter().flatten());
     consumed_counters(device).all(|(set, counter, needed)| {
         let there = sets().find(|declared| declared.name == set).and_then(|declared| declared.counters.get(counter));

@@ -24,7 +24,7 @@ impl Devices {
 }
 
 /// A pod that may need a generated ResourceClaim.
-pub(super) struct ExtendedClaim<'a> {
+pub(super) struct ExtendedResourceClaim<'a> {
     pod: &'a PodInfo,
     /// The pod's extended resources that a DeviceClass provides, with that class.
     dra_resources: Vec<(&'a str, &'a str)>,
@@ -40,7 +40,7 @@ struct NodeRequests {
     mappings: Vec<ContainerExtendedResourceRequest>,
 }
 
-impl<'a> ExtendedClaim<'a> {
+impl<'a> ExtendedResourceClaim<'a> {
     pub fn new(devices: &'a Devices, pod: &'a PodInfo) -> Option<Self> {
         pod.extended.first()?;
         let resources = pod.requests.exact.scalars.keys();
@@ -148,7 +148,7 @@ pub fn extended_status(
     pod: &PodInfo,
     node: &NodeInfo,
 ) -> Option<Option<PodExtendedResourceClaimStatus>> {
-    ExtendedClaim::new(devices, pod).map(|extended| extended.status(node))
+    ExtendedResourceClaim::new(devices, pod).map(|extended| extended.status(node))
 }
 
 #[cfg(test)]
@@ -172,7 +172,7 @@ mod tests {
         let init = [counting("early", 2), sidecar, counting("late", 5)];
         let pod = pod("p", json!({"spec": {"initContainers": init, "containers": [counting("c", 2)]}}));
         let node = &node("a", json!({}));
-        let claim = ExtendedClaim::new(&devices, &pod).and_then(|of| of.claim(node)).expect("a claim");
+        let claim = ExtendedResourceClaim::new(&devices, &pod).and_then(|of| of.claim(node)).expect("a claim");
         let requests = api::devices::requests(&claim.object).iter();
         let consumed_counters =
             requests.filter_map(|request| Some(format!("{}={}", request.name, request.exactly.as_ref()?.count?)));

@@ -28,8 +28,8 @@ use capacity::Amounts;
 pub use extended::extended_status;
 use pool::{Pool, PoolId};
 pub use schema::cel::STACK_BYTES;
-pub use steps::{BINDING_TIMEOUT, Step, steps};
-pub(crate) use steps::{PodClaims, release_deleted};
+pub use steps::{BINDING_TIMEOUT, ClaimStep, steps_before_binding};
+pub(crate) use steps::{PodClaims, release_terminating_claim};
 pub(crate) use subrequest::PendingClaim;
 use subrequest::{Class, Subrequest};
 
@@ -44,7 +44,7 @@ pub struct Devices {
     pools: HashMap<PoolId, Pool>,
     /// Each node's pools, with the number of their slices that name the node.
     pools_by_node: HashMap<Box<str>, BTreeMap<PoolId, usize>>,
-    in_use: HashMap<PoolId, HashMap<Box<str>, Vec<Share>>>,
+    in_use: HashMap<PoolId, HashMap<Box<str>, Vec<DeviceShare>>>,
     taint_rules: BTreeMap<Box<str>, taint_rules::TaintRule>,
 }
 
@@ -58,7 +58,7 @@ pub(crate) struct Claim {
 
 /// One ResourceClaim's allocation of a device.
 #[derive(Clone, Debug)]
-struct Share {
+struct DeviceShare {
     claim: Key,
     /// The consumed capacity, or `None` for the whole device.
     amounts: Option<Amounts>,
@@ -109,7 +109,7 @@ impl Devices {
             Some((known, observed)) => Some(Claim { object: observed.clone(), ..known.clone() }),
             None => observed.map(Claim::new),
         };
-        self.replace(key, next)
+        self.replace_claim(key, next)
     }
 
     /// Sets or clears the allocation that is assumed while a ResourceClaim is being written. Returns whether devices
@@ -121,7 +121,7 @@ impl Devices {
             None if is_new => Claim { assumed, ..Claim::new(of.clone()) },
             _ => return false,
         };
-        self.replace(key, Some(next).filter(|next| next.object.metadata.uid.is_some() || next.assumed.is_some()))
+        self.replace_claim(key, Some(next).filter(|next| next.object.metadata.uid.is_some() || next.assumed.is_some()))
     }
 
     /// Like [`Devices::set_claim`], for the response to a write. It does not bring back a ResourceClaim that was
@@ -132,7 +132,7 @@ impl Devices {
         response.filter(is_known).is_some_and(|response| self.set_claim(key, Some(response)))
     }
 
-    fn replace(&mut self, key: &Key, next: Option<Claim>) -> bool {
+    fn replace_claim(&mut self, key: &Key, next: Option<Claim>) -> bool {
         let before = self.claims.remove(key);
         let (had, has) = (before.as_ref().and_then(Claim::allocation), next.as_ref().and_then(Claim::allocation));
         had.into_iter().for_each(|had| self.mark_free(key, had));
@@ -147,7 +147,7 @@ impl Devices {
         for result in results(allocation).iter().filter(|result| result.admin_access != Some(true)) {
             let amounts = result.share_id.as_ref().map(|_| capacity::parse_amounts(result.consumed_capacity.as_ref()));
             let pool = self.in_use.entry(PoolId::new(&result.driver, &result.pool)).or_default();
-            pool.entry(result.device.as_str().into()).or_default().push(Share { claim: claim.clone(), amounts });
+            pool.entry(result.device.as_str().into()).or_default().push(DeviceShare { claim: claim.clone(), amounts });
         }
     }
 
@@ -166,7 +166,7 @@ impl Devices {
         }
     }
 
-    fn shares(&self, pool: &PoolId, device: &str) -> &[Share] {
+    fn shares(&self, pool: &PoolId, device: &str) -> &[DeviceShare] {
         self.in_use.get(pool).and_then(|pool| pool.get(device)).map_or(&[], Vec::as_slice)
     }
 

@@ -5,7 +5,7 @@ use std::sync::{Arc, OnceLock};
 
 use k8s_openapi::api::core::v1::NodeSelector;
 use k8s_openapi::api::resource::v1::{Device, DeviceAttribute, ResourceSlice};
-use schema::cel::device::Subject;
+use schema::cel::device::DeviceBindings;
 
 use crate::node::NodeInfo;
 use crate::selector::NodeTerm;
@@ -30,11 +30,11 @@ impl PoolId {
 pub(super) struct Pool {
     slices: BTreeMap<String, Arc<ResourceSlice>>,
     /// Computed from `slices` on first use.
-    current: OnceLock<Arc<Generation>>,
+    current: OnceLock<Arc<PoolGeneration>>,
 }
 
 #[derive(Debug)]
-pub(super) struct Generation {
+pub(super) struct PoolGeneration {
     pub slices: Vec<Arc<ResourceSlice>>,
     pub offers: Vec<PoolDevice>,
     /// Whether all slices are present and device names are unique. Otherwise, nothing is allocated from the pool.
@@ -47,7 +47,7 @@ pub(super) struct PoolDevice {
     slice: Arc<ResourceSlice>,
     at: usize,
     terms: Option<Box<[NodeTerm]>>,
-    cel_input: OnceLock<Subject>,
+    cel_input: OnceLock<DeviceBindings>,
 }
 
 impl Pool {
@@ -70,7 +70,7 @@ impl Pool {
         self.slices.is_empty()
     }
 
-    pub fn current(&self) -> &Generation {
+    pub fn current(&self) -> &PoolGeneration {
         self.current.get_or_init(|| {
             let newest = self.slices.values().map(|slice| slice.spec.pool.generation).max();
             let slices = self.slices.values().filter(|slice| Some(slice.spec.pool.generation) == newest);
@@ -79,7 +79,7 @@ impl Pool {
             let mut names = HashSet::new();
             let is_usable = slices.iter().all(|slice| slice.spec.pool.resource_slice_count == slices.len() as i64)
                 && offers.iter().all(|offer| names.insert(&offer.device().name));
-            Arc::new(Generation { slices, offers, is_usable })
+            Arc::new(PoolGeneration { slices, offers, is_usable })
         })
     }
 }
@@ -97,8 +97,8 @@ impl PoolDevice {
         &self.slice.spec.devices.as_deref().unwrap_or_default()[self.at]
     }
 
-    pub fn cel_input(&self) -> &Subject {
-        self.cel_input.get_or_init(|| Subject::new(&self.slice.spec.driver, self.device()))
+    pub fn cel_input(&self) -> &DeviceBindings {
+        self.cel_input.get_or_init(|| DeviceBindings::new(&self.slice.spec.driver, self.device()))
     }
 
     /// Returns the device's node, which is set either on the slice or on the device.

@@ -37,7 +37,7 @@ impl From<Objects> for Devices {
         objects.classes.iter().for_each(|(name, class)| devices.set_class(name, Some(class)));
         objects.slices.iter().for_each(|slice| devices.set_slice(None, Some(slice)));
         for (key, object, assumed) in objects.claims {
-            devices.replace(&key, Some(Claim { object, assumed, subrequests: Arc::default() }));
+            devices.replace_claim(&key, Some(Claim { object, assumed, subrequests: Arc::default() }));
         }
         devices
     }

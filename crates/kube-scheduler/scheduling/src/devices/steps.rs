@@ -12,7 +12,7 @@ use jiff::Timestamp;
 use k8s_openapi::api::resource::v1::{AllocationResult, DeviceRequestAllocationResult, ResourceClaim};
 
 use super::allocator::CostBudget;
-use super::extended::ExtendedClaim;
+use super::extended::ExtendedResourceClaim;
 use super::{Claim, Devices, PendingClaim, PoolId, allocate};
 use crate::node::NodeInfo;
 use crate::pod::{DeviceClaim, PodInfo};
@@ -21,11 +21,11 @@ use crate::selector::NodeTerm;
 /// How long a driver may take to prepare devices, by default as upstream. It is checked on each scheduling attempt.
 pub const BINDING_TIMEOUT: Duration = Duration::from_mins(10);
 /// Limits a pod's extended resource requests, because mapping them to containers takes quadratic time for each node.
-const MAX_EXTENDED: usize = 128;
+const MAX_EXTENDED_REQUESTS: usize = 128;
 
 /// The next action for one ResourceClaim.
 #[derive(Clone, Debug)]
-pub enum Step {
+pub enum ClaimStep {
     /// Allocate these devices and reserve the claim for the pod. A claim without a UID is created first.
     Allocate(Arc<ResourceClaim>, Arc<AllocationResult>),
     /// Reserve the already allocated claim for the pod.
@@ -39,7 +39,7 @@ pub enum Step {
     Discard(Arc<ResourceClaim>),
 }
 
-impl Step {
+impl ClaimStep {
     pub fn claim(&self) -> &Arc<ResourceClaim> {
         let (Self::Allocate(claim, _)
         | Self::Reserve(claim)
@@ -54,7 +54,7 @@ impl Step {
 pub(crate) struct PodClaims<'a> {
     pub devices: &'a Devices,
     pod: &'a PodInfo,
-    extended: Option<ExtendedClaim<'a>>,
+    extended: Option<ExtendedResourceClaim<'a>>,
     pub allocated: Vec<Allocated<'a>>,
     pub wanted: Vec<PendingClaim<'a>>,
     pub budget: CostBudget,
@@ -73,9 +73,9 @@ pub(crate) struct Allocated<'a> {
 impl<'a> PodClaims<'a> {
     /// An error is the reason why the pod is currently unschedulable on every node.
     pub fn new(devices: &'a Devices, pod: &'a PodInfo) -> Result<Self, String> {
-        let extended = ExtendedClaim::new(devices, pod);
-        if extended.is_some() && pod.extended.len() > MAX_EXTENDED {
-            return Err(format!("pod has more than {MAX_EXTENDED} extended resource requests"));
+        let extended = ExtendedResourceClaim::new(devices, pod);
+        if extended.is_some() && pod.extended.len() > MAX_EXTENDED_REQUESTS {
+            return Err(format!("pod has more than {MAX_EXTENDED_REQUESTS} extended resource requests"));
         }
         Ok(Self { extended, ..Self::from_spec(devices, pod)? })
     }
@@ -84,7 +84,7 @@ impl<'a> PodClaims<'a> {
         let (allocated, wanted, unallocated, budget, error) = Default::default();
         let mut needs = PodClaims { devices, pod, extended: None, allocated, wanted, unallocated, budget, error };
         for (at, named) in pod.device_claims.iter().enumerate() {
-            let claim = find(devices, pod, named)?;
+            let claim = find_claim(devices, pod, named)?;
             if pod.device_claims[..at].iter().all(|earlier| earlier.name != named.name) {
                 needs.add(claim)?;
             }
@@ -120,29 +120,30 @@ impl<'a> PodClaims<'a> {
     }
 
     /// Returns the step that releases the devices that an earlier attempt allocated for extended resources.
-    pub(crate) fn release_extended(&self) -> Option<Step> {
+    pub(crate) fn release_extended(&self) -> Option<ClaimStep> {
         release(self.extended.as_ref()?.known.filter(|known| known.allocation().is_some())?, self.pod)
     }
 
     /// Returns the next step in removing the generated claim of an earlier attempt, unless it suits this node.
-    fn undo_extended(&self, node: &NodeInfo) -> Option<Step> {
+    fn remove_stale_extended_claim(&self, node: &NodeInfo) -> Option<ClaimStep> {
         let extended = self.extended.as_ref()?;
         let known = extended.known.filter(|_| !matches!(extended.claim(node), Some(Cow::Borrowed(_))))?;
         let is_unused = known.allocation().is_none() && known.object.metadata.deletion_timestamp.is_none();
-        let otherwise = if is_unused { Step::Discard } else { Step::Await };
+        let otherwise = if is_unused { ClaimStep::Discard } else { ClaimStep::Await };
         Some(self.release_extended().unwrap_or_else(|| otherwise(known.object.clone())))
     }
 
-    fn steps(&self, node: &NodeInfo, seed: u64, timeout: Duration, now: Timestamp) -> Result<Vec<Step>, String> {
+    fn steps(&self, node: &NodeInfo, seed: u64, timeout: Duration, now: Timestamp) -> Result<Vec<ClaimStep>, String> {
         let found = allocate(self, node)?.ok_or("cannot allocate all claims")?;
         let new = self.unallocated.iter().enumerate();
-        let new =
-            new.map(|(at, claim)| Step::Allocate(claim.object.clone(), found.allocation(at, &node.name, seed).into()));
+        let new = new.map(|(at, claim)| {
+            ClaimStep::Allocate(claim.object.clone(), found.allocation(at, &node.name, seed).into())
+        });
         Ok(new.chain(self.allocated.iter().filter_map(|allocated| allocated.step(self.pod, timeout, now))).collect())
     }
 }
 
-fn find<'a>(devices: &'a Devices, pod: &PodInfo, named: &DeviceClaim) -> Result<&'a Claim, String> {
+fn find_claim<'a>(devices: &'a Devices, pod: &PodInfo, named: &DeviceClaim) -> Result<&'a Claim, String> {
     let name = named.name.as_deref().ok_or_else(|| format!("pod {:?}: ResourceClaim not created yet", pod.key()))?;
     let claim = devices.claim(&pod.namespace, name);
     let claim = claim.ok_or_else(|| format!("could not find ResourceClaim \"{}/{name}\"", pod.namespace))?;
@@ -197,11 +198,11 @@ impl Allocated<'_> {
         self.terms.as_ref().is_none_or(|terms| terms.iter().any(|term| term.matches(&node.name, &node.labels)))
     }
 
-    pub fn release(&self, pod: &PodInfo) -> Option<Step> {
+    pub fn release(&self, pod: &PodInfo) -> Option<ClaimStep> {
         release(self.claim, pod)
     }
 
-    fn step(&self, pod: &PodInfo, timeout: Duration, now: Timestamp) -> Option<Step> {
+    fn step(&self, pod: &PodInfo, timeout: Duration, now: Timestamp) -> Option<ClaimStep> {
         let (claim, allocation) = (&self.claim.object, self.claim.allocation()?);
         let is_prepared = results(allocation).iter().all(|result| {
             result.binding_conditions.iter().flatten().all(|condition| is_true(claim, result, condition))
@@ -209,24 +210,24 @@ impl Allocated<'_> {
         let age =
             allocation.allocation_timestamp.as_ref().and_then(|at| Duration::try_from(now.duration_since(at.0)).ok());
         let is_late = age.is_some_and(|age| age >= timeout);
-        let wait = || Step::Await(claim.clone());
+        let wait = || ClaimStep::Await(claim.clone());
         match (is_reserved_for(claim, &pod.uid), is_prepared) {
             (true, true) => None,
             (_, false) if is_late => Some(self.release(pod).unwrap_or_else(wait)),
-            (false, _) if self.claim.assumed.is_none() => Some(Step::Reserve(claim.clone())),
+            (false, _) if self.claim.assumed.is_none() => Some(ClaimStep::Reserve(claim.clone())),
             _ => Some(wait()),
         }
     }
 }
 
 /// Returns a release step, unless the claim is reserved only for others or is being written.
-fn release(claim: &Claim, pod: &PodInfo) -> Option<Step> {
+fn release(claim: &Claim, pod: &PodInfo) -> Option<ClaimStep> {
     let may_release = consumers(&claim.object).is_empty() || is_reserved_for(&claim.object, &pod.uid);
-    (may_release && claim.assumed.is_none()).then(|| Step::Release(claim.object.clone()))
+    (may_release && claim.assumed.is_none()).then(|| ClaimStep::Release(claim.object.clone()))
 }
 
 /// Releases a terminating ResourceClaim that is reserved for the pod, which will never use it.
-pub(crate) fn release_deleted(devices: &Devices, pod: &PodInfo) -> Option<Step> {
+pub(crate) fn release_terminating_claim(devices: &Devices, pod: &PodInfo) -> Option<ClaimStep> {
     let claims = pod.device_claims.iter().filter_map(|named| devices.claim(&pod.namespace, named.name.as_deref()?));
     let held = claims.filter(|claim| is_reserved_for(&claim.object, &pod.uid));
     held.filter(|claim| claim.object.metadata.deletion_timestamp.is_some()).find_map(|claim| release(claim, pod))
@@ -234,16 +235,16 @@ pub(crate) fn release_deleted(devices: &Devices, pod: &PodInfo) -> Option<Step> 
 
 /// Returns the steps before the pod can be bound to a node that passed the filters, or an error if it does not fit
 /// there. `timeout` applies to binding conditions.
-pub fn steps(
+pub fn steps_before_binding(
     devices: &Devices,
     pod: &PodInfo,
     node: &NodeInfo,
     seed: u64,
     timeout: Duration,
     now: Timestamp,
-) -> Result<Vec<Step>, String> {
+) -> Result<Vec<ClaimStep>, String> {
     let needs = PodClaims::new(devices, pod)?;
-    match needs.undo_extended(node) {
+    match needs.remove_stale_extended_claim(node) {
         _ if needs.is_empty() => Ok(Vec::new()),
         Some(step) => Ok(vec![step]),
         None => needs.for_node(node, |all| all.steps(node, seed, timeout, now))?,

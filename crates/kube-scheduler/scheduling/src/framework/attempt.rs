@@ -8,7 +8,7 @@ use crate::node::NodeInfo;
 use crate::pod::PodInfo;
 use crate::post_filter::Candidate;
 use crate::rejection::Rejection;
-use crate::result_cache::LocalResults;
+use crate::result_cache::NodeLocalResults;
 
 /// A scheduling cycle in progress. `diagnosis` collects the reason for every rejected node.
 pub struct Attempt<'a> {
@@ -20,7 +20,7 @@ pub struct Attempt<'a> {
     /// How many of the leading filters are [local](Filter::is_node_local). Only their results can be cached.
     pub(crate) local: usize,
     /// Cached results for equivalent pods.
-    pub(crate) class: Option<&'a mut LocalResults>,
+    pub(crate) class: Option<&'a mut NodeLocalResults>,
     /// The index of this pod's nominated node. Cached results do not apply to it, because they count the nomination.
     pub(crate) nominated_node: Option<usize>,
 }
@@ -50,7 +50,7 @@ impl<'a> Attempt<'a> {
         run_filters(&self.filters, node)
     }
 
-    /// Like [`SchedulingAttempt::fits`] for the snapshot's node at index `at`, but uses the cache and records a
+    /// Like [`Attempt::fits`] for the snapshot's node at index `at`, but uses the cache and records a
     /// rejection.
     #[inline]
     pub(crate) fn filter_node(&mut self, at: usize) -> bool {
@@ -64,11 +64,11 @@ impl<'a> Attempt<'a> {
                 self.diagnosis.reject(at, plugin, rejection);
                 false
             }
-            Some(Some(Ok(()))) => self.record(at, run_filters(&self.filters[self.local..], node())),
+            Some(Some(Ok(()))) => self.record_filter_result(at, run_filters(&self.filters[self.local..], node())),
             Some(None) => self.cache_and_filter(at),
             None => {
                 let verdict = self.fits(node());
-                self.record(at, verdict)
+                self.record_filter_result(at, verdict)
             }
         }
     }
@@ -76,7 +76,7 @@ impl<'a> Attempt<'a> {
     /// Rejects the leading nodes of `indexes` that have the same cached rejection, and returns their number. In a full
     /// cluster this skips thousands of nodes.
     #[inline]
-    pub(crate) fn skip_rejected(&mut self, indexes: &[u32]) -> usize {
+    pub(crate) fn skip_cached_rejections(&mut self, indexes: &[u32]) -> usize {
         let Some(class) = self.class.as_deref().filter(|_| self.local == self.filters.len()) else { return 0 };
         let (snapshot, nominated_node) = (self.cycle.snapshot, self.nominated_node);
         let others = indexes.iter().map(|at| *at as usize).take_while(|at| nominated_node != Some(*at));
@@ -100,15 +100,15 @@ impl<'a> Attempt<'a> {
         self.filter_node(at)
     }
 
-    fn record(&mut self, at: usize, verdict: FilterResult) -> bool {
+    fn record_filter_result(&mut self, at: usize, verdict: FilterResult) -> bool {
         let Err((plugin, why)) = verdict else { return true };
-        let why = self.intern(why);
+        let why = self.intern_rejection(why);
         self.diagnosis.reject(at, plugin, &why);
         false
     }
 
     /// Returns the preemption candidate for a node, from the cache or by calling `find`.
-    pub(crate) fn candidate(
+    pub(crate) fn preemption_candidate(
         &mut self,
         at: usize,
         find: impl FnOnce(&mut Self, &NodeInfo) -> Result<Candidate, Rejection>,
@@ -116,11 +116,11 @@ impl<'a> Attempt<'a> {
         let snapshot = self.cycle.snapshot;
         let version = (snapshot.version(at), snapshot.budgets_version());
         if self.local < self.filters.len() {
-            return find(self, &snapshot.nodes()[at]).map(Arc::new).map_err(|why| self.intern(why));
+            return find(self, &snapshot.nodes()[at]).map(Arc::new).map_err(|why| self.intern_rejection(why));
         }
         let known = self.cache_for(at).and_then(|class| class.candidates.get(at, version).cloned());
         known.unwrap_or_else(|| {
-            let found = find(self, &snapshot.nodes()[at]).map(Arc::new).map_err(|why| self.intern(why));
+            let found = find(self, &snapshot.nodes()[at]).map(Arc::new).map_err(|why| self.intern_rejection(why));
             if let Some(class) = self.cache_for(at) {
                 class.candidates.put(at, version, found.clone());
             }
@@ -128,11 +128,11 @@ impl<'a> Attempt<'a> {
         })
     }
 
-    fn cache_for(&mut self, at: usize) -> Option<&mut LocalResults> {
+    fn cache_for(&mut self, at: usize) -> Option<&mut NodeLocalResults> {
         if self.nominated_node == Some(at) { None } else { self.class.as_deref_mut() }
     }
 
-    fn intern(&mut self, rejection: Rejection) -> Arc<Rejection> {
+    fn intern_rejection(&mut self, rejection: Rejection) -> Arc<Rejection> {
         match &mut self.class {
             Some(class) => class.intern(rejection),
             None => Arc::new(rejection),
@@ -145,7 +145,7 @@ impl<'a> Attempt<'a> {
         node.add_pod(pod);
     }
 
-    /// The inverse of [`SchedulingAttempt::add_pod`].
+    /// The inverse of [`Attempt::add_pod`].
     pub fn remove_pod(&mut self, pod: &PodInfo, node: &mut NodeInfo) {
         self.filters.iter_mut().for_each(|(_, filter)| filter.remove_pod(pod, node));
         node.remove_pod(&pod.uid);

@@ -13,18 +13,18 @@ use std::sync::Arc;
 use serde::Deserialize;
 use serde_json::Value;
 
-use super::{ArgsError, parse};
+use super::{ArgsError, parse_args};
 use crate::diagnosis::Diagnosis;
 use crate::event::Event;
 use crate::framework::Plugin;
 use crate::framework::attempt::Attempt;
 use crate::node::NodeInfo;
 use crate::pod::PodInfo;
-use crate::post_filter::{Candidate, best};
+use crate::post_filter::{Candidate, best_candidate};
 use crate::post_filter::{Nomination, PostFilter, more_important_first};
 use crate::rejection::Rejection;
 use crate::seed::mix;
-use crate::snapshot::{Budget, Snapshot};
+use crate::snapshot::{PdbInfo, Snapshot};
 
 #[derive(Deserialize)]
 #[serde(rename_all = "camelCase", default, deny_unknown_fields)]
@@ -40,7 +40,7 @@ impl Default for DefaultPreemption {
 }
 
 pub fn build(args: &Value) -> Result<Box<dyn Plugin>, ArgsError> {
-    let plugin: DefaultPreemption = parse(args)?;
+    let plugin: DefaultPreemption = parse_args(args)?;
     if plugin.min_candidate_nodes_percentage > 100 {
         return Err(ArgsError::Invalid("minCandidateNodesPercentage: not in valid range [0, 100]".into()));
     }
@@ -63,7 +63,7 @@ impl Plugin for DefaultPreemption {
         Some(result)
     }
 
-    fn hint(&self, _pod: &PodInfo, _event: Event<'_>) -> bool {
+    fn queueing_hint(&self, _pod: &PodInfo, _event: Event<'_>) -> bool {
         false
     }
 }
@@ -75,7 +75,7 @@ impl DefaultPreemption {
         }
         let nodes = resolvable_nodes(attempt);
         let (candidates, diagnosis) = self.dry_run(attempt, &nodes);
-        match best(&candidates) {
+        match best_candidate(&candidates) {
             Some(candidate) => PostFilter {
                 nomination: Nomination::Set(candidate.node.clone()),
                 victims: candidate.victims.clone(),
@@ -97,7 +97,7 @@ impl DefaultPreemption {
         let start = if nodes.is_empty() { 0 } else { mix(attempt.seed) as usize % nodes.len() };
         let (mut candidates, mut non_violating) = (Vec::new(), false);
         for at in nodes[start..].iter().chain(&nodes[..start]) {
-            match attempt.candidate(*at as usize, select_victims) {
+            match attempt.preemption_candidate(*at as usize, select_victims) {
                 // The pod fits without victims, so only an extender rejected this node.
                 Ok(candidate) if candidate.victims.is_empty() => {}
                 Ok(candidate) => {
@@ -123,7 +123,7 @@ fn ineligibility_reason(attempt: &Attempt<'_>) -> Option<&'static str> {
     // The snapshot has the nomination first: the pod's status is written only after the last eviction.
     let snapshot = attempt.cycle.snapshot;
     let at = snapshot.node_index(snapshot.nomination(&pod.uid).unwrap_or(&pod.nominated_node))?;
-    if attempt.diagnosis.of(at).is_some_and(|d| !d.rejection.resolvable) {
+    if attempt.diagnosis.for_node(at).is_some_and(|d| !d.rejection.resolvable) {
         return None;
     }
     let is_terminating_victim = |p: &&Arc<PodInfo>| p.priority < pod.priority && p.preempted;
@@ -136,12 +136,12 @@ fn resolvable_nodes(attempt: &Attempt<'_>) -> Vec<u32> {
     if let Some(rejection) = &attempt.diagnosis.pre_filter {
         return if rejection.resolvable { attempt.cycle.snapshot.zone_order().to_vec() } else { Vec::new() };
     }
-    attempt.diagnosis.resolvable()
+    attempt.diagnosis.resolvable_nodes()
 }
 
 /// Chooses the victims on one node.
 ///
-/// Removes every pod of lower priority from a copy of the node. If the preemptor then fits, [`reprieve_victims`] adds
+/// Removes every pod of lower priority from a copy of the node. If the preemptor then fits, [`reprieve`] adds
 /// back as many as possible, and the rest are the victims. The filters' state is restored before returning.
 fn select_victims(attempt: &mut Attempt<'_>, node: &NodeInfo) -> Result<Candidate, Rejection> {
     let priority = attempt.cycle.pod.priority;
@@ -160,7 +160,7 @@ fn select_victims(attempt: &mut Attempt<'_>, node: &NodeInfo) -> Result<Candidat
             Err(rejection)
         }
     };
-    restore(attempt, &mut emptied, &potential);
+    restore_victims(attempt, &mut emptied, &potential);
     let (victims, violations) = result?;
     Ok(Candidate::new(node.name.clone(), victims, violations))
 }
@@ -185,7 +185,7 @@ fn reprieve(attempt: &mut Attempt<'_>, node: &mut NodeInfo, potential: &[Arc<Pod
 }
 
 /// Adds the victims back, which undoes their removal in the state of the filters.
-fn restore(attempt: &mut Attempt<'_>, node: &mut NodeInfo, potential: &[Arc<PodInfo>]) {
+fn restore_victims(attempt: &mut Attempt<'_>, node: &mut NodeInfo, potential: &[Arc<PodInfo>]) {
     for pod in potential {
         if !node.pods.iter().any(|p| p.uid == pod.uid) {
             attempt.add_pod(pod.clone(), node);
@@ -196,7 +196,7 @@ fn restore(attempt: &mut Attempt<'_>, node: &mut NodeInfo, potential: &[Arc<PodI
 /// Splits pods into those whose eviction would violate a PodDisruptionBudget and the rest. Allowed disruptions are
 /// used up in the order of `pods`.
 fn split_by_budget(pods: &[Arc<PodInfo>], snapshot: &Snapshot) -> (Vec<Arc<PodInfo>>, Vec<Arc<PodInfo>>) {
-    let mut left: Vec<(&str, &Budget, i32)> =
+    let mut left: Vec<(&str, &PdbInfo, i32)> =
         snapshot.budgets().iter().map(|((namespace, _), b)| (&**namespace, b, b.allowed)).collect();
     pods.iter().cloned().partition(|pod| {
         let mut violated = false;
@@ -221,7 +221,7 @@ pub(crate) fn explain_nodes(attempt: &mut Attempt<'_>, post: &PostFilter) -> Vec
     if ineligibility_reason(attempt).is_some() {
         return Vec::new();
     }
-    let (nodes, chosen) = (attempt.cycle.snapshot.nodes(), best(&post.candidates));
+    let (nodes, chosen) = (attempt.cycle.snapshot.nodes(), best_candidate(&post.candidates));
     let mut messages = vec!["preemption would not help".to_owned(); nodes.len()];
     for at in resolvable_nodes(attempt).into_iter().map(|at| at as usize) {
         messages[at] = match select_victims(attempt, &nodes[at]) {

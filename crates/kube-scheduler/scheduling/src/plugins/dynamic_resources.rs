@@ -8,8 +8,8 @@ use api::extended::claim_name;
 use serde::Deserialize;
 use serde_json::Value;
 
-use super::{ArgsError, parse};
-use crate::devices::{BINDING_TIMEOUT, LIMIT_ERROR, PendingClaim, PodClaims, allocate, release_deleted};
+use super::{ArgsError, parse_args};
+use crate::devices::{BINDING_TIMEOUT, LIMIT_ERROR, PendingClaim, PodClaims, allocate, release_terminating_claim};
 use crate::event::Event;
 use crate::framework::attempt::Attempt;
 use crate::framework::{Cycle, Filter, Plugin, PreFilter, Score, normalize_to_max};
@@ -31,14 +31,14 @@ struct Args {
 
 /// Validates the arguments. `filterTimeout` has no effect, because the allocator has a step limit.
 pub fn build(args: &Value) -> Result<Box<dyn Plugin>, ArgsError> {
-    duration("filterTimeout", parse::<Args>(args)?.filter_timeout)?;
+    duration("filterTimeout", parse_args::<Args>(args)?.filter_timeout)?;
     binding_timeout(args)?;
     Ok(Box::new(DynamicResources))
 }
 
 /// Returns how long a pod waits for the binding conditions of its devices.
 pub(crate) fn binding_timeout(args: &Value) -> Result<Duration, ArgsError> {
-    match duration("bindingTimeout", parse::<Args>(args)?.binding_timeout)? {
+    match duration("bindingTimeout", parse_args::<Args>(args)?.binding_timeout)? {
         Some(timeout) if timeout < Duration::from_secs(1) => {
             Err(ArgsError::Invalid("bindingTimeout: must be at least 1 second".into()))
         }
@@ -85,7 +85,7 @@ impl Plugin for DynamicResources {
                     claims.allocated.iter().filter(|claim| lost().any(|node| !claim.is_available_on(node)));
                 blocking.find_map(|claim| claim.release(pod)).or_else(|| lost().next().and(claims.release_extended()))
             }
-            Err(_) => release_deleted(&snapshot.devices, pod),
+            Err(_) => release_terminating_claim(&snapshot.devices, pod),
         };
         Some(PostFilter {
             release: Some(release?),
@@ -95,7 +95,7 @@ impl Plugin for DynamicResources {
         })
     }
 
-    fn hint(&self, pod: &PodInfo, event: Event<'_>) -> bool {
+    fn queueing_hint(&self, pod: &PodInfo, event: Event<'_>) -> bool {
         match event {
             Event::DeviceClaimChanged { namespace, name, freed } => {
                 let mut own = pod.device_claims.iter().filter_map(|claim| claim.name.as_deref());

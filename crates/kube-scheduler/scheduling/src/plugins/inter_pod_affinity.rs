@@ -5,7 +5,7 @@ use std::any::Any;
 use serde::Deserialize;
 use serde_json::Value;
 
-use super::{ArgsError, parse};
+use super::{ArgsError, parse_args};
 use crate::event::Event;
 use crate::framework::{Cycle, Filter, MAX_NODE_SCORE, Plugin, PreFilter, Score};
 use crate::labels::Labels;
@@ -34,7 +34,7 @@ impl Default for InterPodAffinity {
 }
 
 pub fn build(args: &Value) -> Result<Box<dyn Plugin>, ArgsError> {
-    let plugin: InterPodAffinity = parse(args)?;
+    let plugin: InterPodAffinity = parse_args(args)?;
     if !(0..=MAX_HARD_WEIGHT).contains(&plugin.hard_pod_affinity_weight) {
         return Err(ArgsError::Invalid("hardPodAffinityWeight: not in valid range [0-100]".into()));
     }
@@ -130,10 +130,10 @@ impl Filter for AffinityCounts<'_> {
         if !self.satisfies_affinity(node) {
             return Err(Rejection::unresolvable("node(s) didn't match pod affinity rules"));
         }
-        if self.anti_affinity.any(&node.labels) {
+        if self.anti_affinity.has_positive_sum(&node.labels) {
             return Err(Rejection::unschedulable("node(s) didn't match pod anti-affinity rules"));
         }
-        if self.existing_anti_affinity.any(&node.labels) {
+        if self.existing_anti_affinity.has_positive_sum(&node.labels) {
             return Err(Rejection::unschedulable("node(s) didn't satisfy existing pods anti-affinity rules"));
         }
         Ok(())
@@ -147,7 +147,7 @@ impl Filter for AffinityCounts<'_> {
         self.count(pod, node, -1);
     }
 
-    fn into_counts(self: Box<Self>) -> Option<Box<dyn Any + Send>> {
+    fn into_cached_counts(self: Box<Self>) -> Option<Box<dyn Any + Send>> {
         Some(Box::new([self.affinity, self.anti_affinity, self.existing_anti_affinity]))
     }
 }
@@ -196,7 +196,7 @@ impl Plugin for InterPodAffinity {
         if sums.is_empty() { None } else { Some(Box::new(AffinityScores(*sums))) }
     }
 
-    fn hint(&self, pod: &PodInfo, event: Event<'_>) -> bool {
+    fn queueing_hint(&self, pod: &PodInfo, event: Event<'_>) -> bool {
         let own = pod.pod_affinity.as_deref();
         let concerns = |other: &PodInfo| {
             let affinity_terms = own.is_some_and(|a| a.required.iter().any(|t| t.selector.matches(&other.labels)));
@@ -241,7 +241,7 @@ impl Score for AffinityScores {
         self.0.total(&node.labels)
     }
 
-    fn into_counts(self: Box<Self>) -> Option<Box<dyn Any + Send>> {
+    fn into_cached_counts(self: Box<Self>) -> Option<Box<dyn Any + Send>> {
         Some(Box::new(self.0))
     }
 

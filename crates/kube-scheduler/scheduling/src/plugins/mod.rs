@@ -91,7 +91,7 @@ pub fn build(name: &str, args: &Value) -> Result<Box<dyn Plugin>, ArgsError> {
 }
 
 /// Parses `pluginConfig[].args`, ignoring `apiVersion` and `kind`. Without arguments, returns the defaults.
-fn parse<T: DeserializeOwned + Default>(args: &Value) -> Result<T, ArgsError> {
+fn parse_args<T: DeserializeOwned + Default>(args: &Value) -> Result<T, ArgsError> {
     let Value::Object(fields) = args else { return Ok(T::default()) };
     let fields = fields.iter().filter(|(key, _)| *key != "apiVersion" && *key != "kind");
     let fields = fields.map(|(key, value)| (key.clone(), value.clone())).collect();

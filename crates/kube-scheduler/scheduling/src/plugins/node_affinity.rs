@@ -6,7 +6,7 @@ use k8s_openapi::api::core::v1 as core;
 use serde::Deserialize;
 use serde_json::Value;
 
-use super::{ArgsError, parse};
+use super::{ArgsError, parse_args};
 use crate::event::Event;
 use crate::framework::{Cycle, Filter, Plugin, PreFilter, Score, normalize_to_max};
 use crate::node::NodeInfo;
@@ -26,7 +26,7 @@ struct NodeAffinity {
 }
 
 pub fn build(args: &Value) -> Result<Box<dyn Plugin>, ArgsError> {
-    let args: Args = parse(args)?;
+    let args: Args = parse_args(args)?;
     let added = args.added_affinity.unwrap_or_default();
     let required = added.required_during_scheduling_ignored_during_execution;
     let preferred = added.preferred_during_scheduling_ignored_during_execution.unwrap_or_default();
@@ -82,8 +82,8 @@ impl Plugin for NodeAffinity {
         if terms.is_empty() { None } else { Some(Box::new(PreferredAffinity(terms))) }
     }
 
-    fn hint(&self, pod: &PodInfo, event: Event<'_>) -> bool {
-        event.node_changed(|n| &n.labels) && event.node().is_some_and(|n| pod.admits_node(&n.name, &n.labels))
+    fn queueing_hint(&self, pod: &PodInfo, event: Event<'_>) -> bool {
+        event.node_changed(|n| &n.labels) && event.node().is_some_and(|n| pod.matches_node_affinity(&n.name, &n.labels))
     }
 }
 
@@ -97,15 +97,15 @@ fn allowed_node_names(terms: &[NodeTerm]) -> Option<BTreeSet<&str>> {
 }
 
 impl Filter for RequiredAffinity<'_> {
-    fn is_local(&self) -> bool {
+    fn is_node_local(&self) -> bool {
         true
     }
 
     fn filter(&self, node: &NodeInfo) -> Result<(), Rejection> {
-        if !self.added.admits(&node.name, &node.labels) {
+        if !self.added.matches_node(&node.name, &node.labels) {
             return Err(Rejection::unresolvable("node(s) didn't match scheduler-enforced node affinity"));
         }
-        if !self.pod.admits_node(&node.name, &node.labels) {
+        if !self.pod.matches_node_affinity(&node.name, &node.labels) {
             return Err(Rejection::unresolvable("node(s) didn't match Pod's node affinity/selector"));
         }
         Ok(())
@@ -113,7 +113,7 @@ impl Filter for RequiredAffinity<'_> {
 }
 
 impl Score for PreferredAffinity<'_> {
-    fn is_local(&self) -> bool {
+    fn is_node_local(&self) -> bool {
         true
     }
 

@@ -16,13 +16,13 @@ impl Plugin for NodeDeclaredFeatures {
         if features.is_empty() { PreFilter::Skip } else { PreFilter::Check(Box::new(RequiredFeatures(features))) }
     }
 
-    fn hint(&self, _pod: &PodInfo, event: Event<'_>) -> bool {
+    fn queueing_hint(&self, _pod: &PodInfo, event: Event<'_>) -> bool {
         event.node_changed(|node| &node.features)
     }
 }
 
 impl Filter for RequiredFeatures<'_> {
-    fn is_local(&self) -> bool {
+    fn is_node_local(&self) -> bool {
         true
     }
 

@@ -18,7 +18,7 @@ impl Plugin for NodeName {
         PreFilter::Check(Box::new(NodeNameFilter(&cycle.pod.node_name)))
     }
 
-    fn hint(&self, pod: &PodInfo, event: Event<'_>) -> bool {
+    fn queueing_hint(&self, pod: &PodInfo, event: Event<'_>) -> bool {
         matches!(event, Event::NodeAdded(node) if *node.name == *pod.node_name)
     }
 }

@@ -23,14 +23,14 @@ impl Plugin for NodePorts {
         PreFilter::Check(Box::new(RequestedPorts(&cycle.pod.host_ports)))
     }
 
-    fn hint(&self, pod: &PodInfo, event: Event<'_>) -> bool {
+    fn queueing_hint(&self, pod: &PodInfo, event: Event<'_>) -> bool {
         let freed = event.deleted_pod().is_some_and(|gone| has_conflict(&pod.host_ports, &gone.host_ports));
         freed || matches!(event, Event::NodeAdded(_))
     }
 }
 
 impl Filter for RequestedPorts<'_> {
-    fn is_local(&self) -> bool {
+    fn is_node_local(&self) -> bool {
         true
     }
 

@@ -4,7 +4,7 @@ use serde::Deserialize;
 use serde_json::Value;
 
 use super::resource_scoring::{ResourceSpec, Usage, default_resources, has_no_requests, or_default, usages};
-use super::{ArgsError, parse};
+use super::{ArgsError, parse_args};
 use crate::framework::{Cycle, MAX_NODE_SCORE, Plugin, Score};
 use crate::node::NodeInfo;
 use crate::pod::PodInfo;
@@ -23,7 +23,7 @@ impl Default for NodeResourcesBalancedAllocation {
 }
 
 pub fn build(args: &Value) -> Result<Box<dyn Plugin>, ArgsError> {
-    let plugin: NodeResourcesBalancedAllocation = parse(args)?;
+    let plugin: NodeResourcesBalancedAllocation = parse_args(args)?;
     for (at, ResourceSpec { name, weight }) in plugin.resources.iter().enumerate() {
         if *weight != 1 || plugin.resources[..at].iter().any(|other| other.name == *name) {
             return Err(ArgsError::Invalid(format!("resource {name:?}: must be listed once, with weight 1")));
@@ -48,7 +48,7 @@ impl Plugin for NodeResourcesBalancedAllocation {
 }
 
 impl Score for BalanceScorer<'_> {
-    fn is_local(&self) -> bool {
+    fn is_node_local(&self) -> bool {
         true
     }
 

@@ -5,7 +5,7 @@ use serde::Deserialize;
 use serde_json::Value;
 
 use super::resource_scoring::{ResourceSpec, Usage, default_resources, or_default, usages, validate};
-use super::{ArgsError, parse};
+use super::{ArgsError, parse_args};
 use crate::event::Event;
 use crate::framework::{Cycle, Filter, MAX_NODE_SCORE, Plugin, PreFilter, Score};
 use crate::node::NodeInfo;
@@ -28,7 +28,7 @@ struct ScoringStrategy {
     kind: Strategy,
     #[serde(deserialize_with = "or_default")]
     resources: Vec<ResourceSpec>,
-    requested_to_capacity_ratio: Option<Shape>,
+    requested_to_capacity_ratio: Option<ScoringShape>,
 }
 
 impl Default for ScoringStrategy {
@@ -48,7 +48,7 @@ enum Strategy {
 
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
-struct Shape {
+struct ScoringShape {
     shape: Vec<ShapePoint>,
 }
 
@@ -68,7 +68,7 @@ struct NodeResourcesFit {
 }
 
 pub fn build(args: &Value) -> Result<Box<dyn Plugin>, ArgsError> {
-    let args: Args = parse(args)?;
+    let args: Args = parse_args(args)?;
     if args.ignored_resource_groups.iter().any(|group| group.contains('/')) {
         return Err(ArgsError::Invalid("ignoredResourceGroups: resource group name can't contain '/'".into()));
     }
@@ -118,11 +118,11 @@ impl Plugin for NodeResourcesFit {
         Some(Box::new(FitScore { pod: cycle.pod, plugin: self }))
     }
 
-    fn hint(&self, pod: &PodInfo, event: Event<'_>) -> bool {
+    fn queueing_hint(&self, pod: &PodInfo, event: Event<'_>) -> bool {
         let could_fit = |node: &NodeInfo| {
             let dra_resources = scalars(pod).filter(|name| name.contains('/')).collect();
             let fit = FitFilter { pod, args: &self.args, dra_resources };
-            fit.insufficient(&node.allocatable, &Resources::default()).is_empty() && node.allowed_pods > 0
+            fit.insufficient_resources(&node.allocatable, &Resources::default()).is_empty() && node.allowed_pods > 0
         };
         match event {
             Event::AssignedPodDeleted(_) => true,
@@ -134,12 +134,12 @@ impl Plugin for NodeResourcesFit {
 }
 
 impl Filter for FitFilter<'_> {
-    fn is_local(&self) -> bool {
+    fn is_node_local(&self) -> bool {
         true
     }
 
     fn filter(&self, node: &NodeInfo) -> Result<(), Rejection> {
-        let mut reasons = self.insufficient(&node.allocatable, &node.requested);
+        let mut reasons = self.insufficient_resources(&node.allocatable, &node.requested);
         if node.pods.len() as i64 + 1 > node.allowed_pods {
             reasons.insert(0, ("Too many pods".into(), true));
         }
@@ -153,7 +153,7 @@ impl Filter for FitFilter<'_> {
 
 impl FitFilter<'_> {
     /// Returns a message for each insufficient resource, and whether preemption could free enough of it.
-    fn insufficient(&self, allocatable: &Resources, used: &Resources) -> Vec<(String, bool)> {
+    fn insufficient_resources(&self, allocatable: &Resources, used: &Resources) -> Vec<(String, bool)> {
         let wanted = &self.pod.requests.exact;
         let is_claimed = |name: &&str| self.dra_resources.contains(name) && allocatable.get(name) == 0;
         let extended = scalars(self.pod).filter(|name| !is_ignored(self.args, name) && !is_claimed(name));
@@ -176,7 +176,7 @@ fn is_ignored(args: &Args, name: &str) -> bool {
 }
 
 impl Score for FitScore<'_> {
-    fn is_local(&self) -> bool {
+    fn is_node_local(&self) -> bool {
         true
     }
 

@@ -9,7 +9,7 @@ use crate::taints::{Effect, Taint, UNSCHEDULABLE};
 
 pub struct NodeUnschedulable;
 
-struct Uncordoned;
+struct CordonFilter;
 
 fn tolerates_cordon(pod: &PodInfo) -> bool {
     let cordon = Taint { key: UNSCHEDULABLE.into(), value: "".into(), effect: Effect::NoSchedule };
@@ -18,16 +18,16 @@ fn tolerates_cordon(pod: &PodInfo) -> bool {
 
 impl Plugin for NodeUnschedulable {
     fn pre_filter<'a>(&'a self, cycle: Cycle<'a>) -> PreFilter<'a> {
-        if tolerates_cordon(cycle.pod) { PreFilter::Skip } else { PreFilter::Check(Box::new(Uncordoned)) }
+        if tolerates_cordon(cycle.pod) { PreFilter::Skip } else { PreFilter::Check(Box::new(CordonFilter)) }
     }
 
-    fn hint(&self, _pod: &PodInfo, event: Event<'_>) -> bool {
+    fn queueing_hint(&self, _pod: &PodInfo, event: Event<'_>) -> bool {
         event.node_changed(|n| n.unschedulable) && event.node().is_some_and(|n| !n.unschedulable)
     }
 }
 
-impl Filter for Uncordoned {
-    fn is_local(&self) -> bool {
+impl Filter for CordonFilter {
+    fn is_node_local(&self) -> bool {
         true
     }
 

@@ -12,7 +12,7 @@ use crate::migration;
 use crate::node::NodeInfo;
 use crate::pod::PodInfo;
 use crate::rejection::Rejection;
-use crate::storage::{Csi, Storage};
+use crate::storage::{CsiState, Storage};
 
 pub struct NodeVolumeLimits;
 
@@ -21,7 +21,7 @@ type HandlesByDriver<'a> = BTreeMap<&'a str, BTreeSet<String>>;
 
 struct VolumeLimitFilter<'a> {
     storage: &'a Storage,
-    csi: &'a Csi,
+    csi: &'a CsiState,
     wanted: HandlesByDriver<'a>,
 }
 
@@ -36,7 +36,7 @@ fn pvc_handle<'a>(storage: &'a Storage, pod: &PodInfo, name: &str) -> Option<(&'
 }
 
 fn pv_handle<'a>(storage: &'a Storage, volume: &str) -> Option<(&'a str, String)> {
-    migration::persistent(storage.volumes.get(volume)?)
+    migration::pv_driver_and_handle(storage.volumes.get(volume)?)
 }
 
 fn add_handles<'a>(storage: &'a Storage, pod: &'a PodInfo, into: &mut HandlesByDriver<'a>) {
@@ -57,7 +57,7 @@ impl Plugin for NodeVolumeLimits {
         if limits.wanted.is_empty() { PreFilter::Skip } else { PreFilter::Check(Box::new(limits)) }
     }
 
-    fn hint(&self, _pod: &PodInfo, event: Event<'_>) -> bool {
+    fn queueing_hint(&self, _pod: &PodInfo, event: Event<'_>) -> bool {
         let freed = event.deleted_pod().is_some_and(|gone| !gone.claims.is_empty() || !gone.migrated.is_empty());
         freed || matches!(event, Event::NodeAdded(_) | Event::ClaimChanged { .. } | Event::VolumesChanged)
     }
@@ -65,7 +65,7 @@ impl Plugin for NodeVolumeLimits {
 
 impl Filter for VolumeLimitFilter<'_> {
     fn filter(&self, node: &NodeInfo) -> Result<(), Rejection> {
-        if let Some(driver) = self.wanted.keys().find(|driver| self.csi.is_missing(driver, &node.name)) {
+        if let Some(driver) = self.wanted.keys().find(|driver| self.csi.lacks_required_driver(driver, &node.name)) {
             return Err(Rejection::unschedulable(format!("{driver} CSI driver is not installed on the node")));
         }
         let Some(limits) = self.storage.limits.get(&*node.name) else { return Ok(()) };

@@ -10,7 +10,7 @@ use k8s_openapi::api::core::v1 as core;
 use serde::Deserialize;
 use serde_json::Value;
 
-use super::{ArgsError, parse};
+use super::{ArgsError, parse_args};
 use crate::event::Event;
 use crate::framework::{Cycle, Plugin, PreFilter, Score};
 use crate::labels::Labels;
@@ -41,7 +41,7 @@ struct PodTopologySpread {
 }
 
 pub fn build(args: &Value) -> Result<Box<dyn Plugin>, ArgsError> {
-    let args: Args = parse(args)?;
+    let args: Args = parse_args(args)?;
     if args.defaulting_type == Some(DefaultingType::List) {
         return with_default_constraints(&args.default_constraints);
     }
@@ -135,16 +135,16 @@ fn selects(service: &Labels, labels: &Labels) -> bool {
 impl SpreadConstraint {
     /// Whether the node counts for this constraint at all.
     fn includes_node(&self, pod: &PodInfo, node: &NodeInfo) -> bool {
-        (!self.honor_affinity || pod.admits_node(&node.name, &node.labels))
+        (!self.honor_affinity || pod.matches_node_affinity(&node.name, &node.labels))
             && (!self.honor_taints || untolerated(&node.taints, &pod.tolerations).is_none())
     }
 
     /// Counts the matching pods on the node, except terminating ones.
     fn count(&self, pod: &PodInfo, node: &NodeInfo) -> i64 {
-        node.pods.iter().filter(|other| self.covers(pod, other)).count() as i64
+        node.pods.iter().filter(|other| self.selects_pod(pod, other)).count() as i64
     }
 
-    fn covers(&self, pod: &PodInfo, other: &PodInfo) -> bool {
+    fn selects_pod(&self, pod: &PodInfo, other: &PodInfo) -> bool {
         !self.selector.is_everything()
             && !other.terminating
             && other.namespace == pod.namespace
@@ -186,7 +186,7 @@ impl Plugin for PodTopologySpread {
         self.scorer(cycle, feasible, Some(cached))
     }
 
-    fn hint(&self, pod: &PodInfo, event: Event<'_>) -> bool {
+    fn queueing_hint(&self, pod: &PodInfo, event: Event<'_>) -> bool {
         let concerns = |other: &PodInfo| {
             let matches = |c: &SpreadConstraint| c.hard && c.selector.matches(&other.labels);
             pod.namespace == other.namespace && (pod.spread.is_empty() || pod.spread.iter().any(matches))

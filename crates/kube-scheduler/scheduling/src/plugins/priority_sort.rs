@@ -6,7 +6,7 @@ use crate::pod::PodInfo;
 pub struct PrioritySort;
 
 impl Plugin for PrioritySort {
-    fn rank(&self, pod: &PodInfo) -> i64 {
+    fn queue_rank(&self, pod: &PodInfo) -> i64 {
         pod.priority.into()
     }
 }

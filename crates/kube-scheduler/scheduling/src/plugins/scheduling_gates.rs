@@ -16,7 +16,7 @@ impl Plugin for SchedulingGates {
     }
 
     /// No cluster event helps, because only an update of the pod removes its gates.
-    fn hint(&self, _pod: &PodInfo, _event: Event<'_>) -> bool {
+    fn queueing_hint(&self, _pod: &PodInfo, _event: Event<'_>) -> bool {
         false
     }
 }

@@ -25,28 +25,28 @@ impl Plugin for TaintToleration {
         )))
     }
 
-    fn hint(&self, pod: &PodInfo, event: Event<'_>) -> bool {
+    fn queueing_hint(&self, pod: &PodInfo, event: Event<'_>) -> bool {
         event.node_changed(|n| &n.taints)
             && event.node().is_some_and(|n| untolerated(&n.taints, &pod.tolerations).is_none())
     }
 }
 
 impl Filter for TaintFilter<'_> {
-    fn is_local(&self) -> bool {
+    fn is_node_local(&self) -> bool {
         true
     }
 
     fn filter(&self, node: &NodeInfo) -> Result<(), Rejection> {
         match untolerated(&node.taints, self.0) {
             None => Ok(()),
-            Some(taint) if taint.is_of_shutdown() => Err(Rejection::unresolvable("node(s) were shutting down")),
+            Some(taint) if taint.is_shutdown_taint() => Err(Rejection::unresolvable("node(s) were shutting down")),
             Some(_) => Err(Rejection::unresolvable("node(s) had untolerated taint(s)")),
         }
     }
 }
 
 impl Score for TaintScorer<'_> {
-    fn is_local(&self) -> bool {
+    fn is_node_local(&self) -> bool {
         true
     }
 
@@ -100,7 +100,7 @@ mod tests {
         };
         let (old, new) = (unready("a", "network is not ready, node is shutting down"), unready("b", "no network"));
         let tolerant = pod("p", json!({"spec": {"tolerations": [{"operator": "Exists"}]}}));
-        assert!(super::TaintToleration.hint(&tolerant, super::Event::NodeUpdated { old: &old, new: &new }));
+        assert!(super::TaintToleration.queueing_hint(&tolerant, super::Event::NodeUpdated { old: &old, new: &new }));
         let got = verdicts("TaintToleration", json!(null), &cluster([old, new], []), &tolerant);
         assert_eq!(got, [Some("node(s) were shutting down".to_owned()), None]);
     }

@@ -17,7 +17,7 @@ use serde_json::Value;
 
 use self::local_capacity::LocalCapacity;
 use super::node_resources_fit::ShapePoint;
-use super::{ArgsError, parse};
+use super::{ArgsError, parse_args};
 use crate::event::Event;
 use crate::framework::{Cycle, Filter, Plugin, PreFilter};
 use crate::node::NodeInfo;
@@ -40,7 +40,7 @@ struct Args {
 
 /// Returns how long a node stays reserved for a pod whose PVCs are being bound.
 pub(crate) fn bind_timeout(features: Features, args: &Value) -> Result<Duration, ArgsError> {
-    let args: Args = parse(args)?;
+    let args: Args = parse_args(args)?;
     if !features.is_on(Gate::StorageCapacityScoring) && args.shape.is_some_and(|points| !points.is_empty()) {
         return Err(ArgsError::Invalid("shape: remove it or turn on the feature gate StorageCapacityScoring".into()));
     }
@@ -72,7 +72,7 @@ struct UnboundClaim<'a> {
 }
 
 /// A PVC, and the existing PV to bind it to.
-pub type Match = (Arc<PersistentVolumeClaim>, Arc<PersistentVolume>);
+pub type PvcPvPair = (Arc<PersistentVolumeClaim>, Arc<PersistentVolume>);
 
 const NO_VOLUME_REASON: &str = "node(s) didn't find available persistent volumes to bind";
 
@@ -91,8 +91,8 @@ impl<'a> PodVolumes<'a> {
 
     /// Assigns distinct existing PVs to the unbound PVCs. Fails unless the remaining PVCs can be provisioned on the
     /// node.
-    fn matches(&self, node: &NodeInfo) -> Result<Vec<Match>, &'static str> {
-        let mut matches: Vec<Match> = Vec::new();
+    fn match_pvs(&self, node: &NodeInfo) -> Result<Vec<PvcPvPair>, &'static str> {
+        let mut matches: Vec<PvcPvPair> = Vec::new();
         for waiting in &self.waiting {
             if !waiting.is_shared && waiting.selected.is_some_and(|selected| *selected != *node.name) {
                 return Err(NO_VOLUME_REASON);
@@ -112,8 +112,8 @@ impl<'a> PodVolumes<'a> {
 }
 
 /// Returns the existing PVs that a pod's PVCs get on a node that passed the filter.
-pub fn matches(storage: &Storage, pod: &PodInfo, node: &NodeInfo) -> Vec<Match> {
-    PodVolumes::new(storage, pod).ok().and_then(|volumes| volumes.matches(node).ok()).unwrap_or_default()
+pub fn matching_pvs(storage: &Storage, pod: &PodInfo, node: &NodeInfo) -> Vec<PvcPvPair> {
+    PodVolumes::new(storage, pod).ok().and_then(|volumes| volumes.match_pvs(node).ok()).unwrap_or_default()
 }
 
 impl UnboundClaim<'_> {
@@ -142,7 +142,7 @@ fn requested_bytes(claim: &PersistentVolumeClaim) -> Option<i64> {
     claim.spec.as_ref()?.resources.as_ref()?.requests.as_ref()?.get("storage").map(quantity::value)
 }
 
-fn capacity_nodes<'a>(
+fn nodes_with_capacity<'a>(
     storage: &'a Storage,
     class: &StorageClass,
     claim: &PersistentVolumeClaim,
@@ -186,7 +186,7 @@ impl Plugin for VolumeBinding {
         }
     }
 
-    fn hint(&self, pod: &PodInfo, event: Event<'_>) -> bool {
+    fn queueing_hint(&self, pod: &PodInfo, event: Event<'_>) -> bool {
         match event {
             Event::ClaimChanged { namespace, name } => {
                 *pod.namespace == *namespace && pod.claims.iter().any(|claim| **claim == *name)
@@ -234,14 +234,14 @@ fn add_pvc<'a>(
             .ok_or_else(|| format!("persistentvolume {:?} not found", volume_name(claim)))?;
         check_hold(found)?;
         let translated =
-            csi_translation::persistent(found).map_err(|error| format!("could not translate pv: {error}"))?;
+            csi_translation::translate_pv(found).map_err(|error| format!("could not translate pv: {error}"))?;
         volumes.bound.push(pv_affinity(&translated));
         return Ok(());
     }
     storage
         .volumes
         .values()
-        .filter(|volume| moves::reserves(volume, claim))
+        .filter(|volume| moves::is_reserved_for(volume, claim))
         .try_for_each(|volume| check_hold(volume))?;
     // A PVC with a `volumeName` waits for the PV controller, not for a pod.
     let class = storage.classes.get(class_of(claim)).filter(|_| volume_name(claim).is_empty());
@@ -260,7 +260,7 @@ fn add_pvc<'a>(
     // other than the PVC's selected node, and the volume is assumed to be reachable from those.
     let mut modes = claim.spec.iter().flat_map(|spec| spec.access_modes.iter().flatten());
     let is_shared = pod.group.is_some() && !is_built_in(&class.provisioner) && modes.any(|mode| mode.ends_with("Many"));
-    let room = capacity_nodes(storage, class, claim);
+    let room = nodes_with_capacity(storage, class, claim);
     let free_pvs = free_pvs.into_iter().map(|volume| (volume, pv_affinity(volume))).collect();
     volumes.waiting.push(UnboundClaim { claim, selected, is_shared, free_pvs, provisioning_class, room });
     Ok(())
@@ -269,7 +269,7 @@ fn add_pvc<'a>(
 impl Filter for PodVolumes<'_> {
     fn filter(&self, node: &NodeInfo) -> Result<(), Rejection> {
         let has_unreachable_pv = !self.bound.iter().all(|pv_affinity| node_can_use(pv_affinity, node));
-        let unbound = self.matches(node).and_then(|matches| {
+        let unbound = self.match_pvs(node).and_then(|matches| {
             let is_new = |claim: &PersistentVolumeClaim| matches.iter().all(|(it, _)| !std::ptr::eq(&**it, claim));
             self.local_capacity.as_ref().map_or(Ok(()), |room| room.check(&node.name, is_new))
         });

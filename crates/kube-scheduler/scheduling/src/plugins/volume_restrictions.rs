@@ -45,7 +45,7 @@ impl Plugin for VolumeRestrictions {
         PreFilter::Check(Box::new(found))
     }
 
-    fn hint(&self, pod: &PodInfo, event: Event<'_>) -> bool {
+    fn queueing_hint(&self, pod: &PodInfo, event: Event<'_>) -> bool {
         let was_conflicting =
             |gone: &PodInfo| gone.claims.iter().any(|claim| pod.claims.contains(claim)) || has_conflict(pod, gone);
         event.deleted_pod().is_some_and(was_conflicting)

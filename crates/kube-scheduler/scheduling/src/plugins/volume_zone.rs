@@ -24,7 +24,7 @@ pub struct VolumeZone;
 
 /// The label values that the pod's PVs require of a node. Each has the label's name on the PV, and its current name as
 /// a fallback.
-struct Topologies<'a>(Vec<((&'static str, &'static str), &'a str)>);
+struct RequiredZoneLabels<'a>(Vec<((&'static str, &'static str), &'a str)>);
 
 fn zone_labels(volume: &PersistentVolume) -> impl Iterator<Item = ((&'static str, &'static str), &str)> {
     let labels = volume.metadata.labels.as_ref();
@@ -41,15 +41,15 @@ impl Plugin for VolumeZone {
         let bound = pod.claims.iter().filter_map(|name| storage.claim(pod, name).filter(|claim| is_bound(claim)));
         let volumes = bound.filter_map(|claim| storage.volumes.get(volume_name(claim)));
         let found: Vec<_> = volumes.flat_map(|volume: &Arc<PersistentVolume>| zone_labels(volume)).collect();
-        if found.is_empty() { PreFilter::Skip } else { PreFilter::Check(Box::new(Topologies(found))) }
+        if found.is_empty() { PreFilter::Skip } else { PreFilter::Check(Box::new(RequiredZoneLabels(found))) }
     }
 
-    fn hint(&self, _pod: &PodInfo, event: Event<'_>) -> bool {
+    fn queueing_hint(&self, _pod: &PodInfo, event: Event<'_>) -> bool {
         event.node_changed(|node| &node.labels) || matches!(event, Event::ClaimChanged { .. } | Event::VolumesChanged)
     }
 }
 
-impl Filter for Topologies<'_> {
+impl Filter for RequiredZoneLabels<'_> {
     fn filter(&self, node: &NodeInfo) -> Result<(), Rejection> {
         let label = |name: &str| node.labels.get(name);
         let has_any = LABELS.iter().any(|names| label(names.0).or_else(|| label(names.1)).is_some());

@@ -6,7 +6,7 @@ use api::devices::results;
 use k8s_openapi::api::resource::v1::{AllocationResult, ResourceClaim, ResourceSlice};
 use serde_json::{Value, json};
 
-use crate::devices::{BINDING_TIMEOUT, Step, extended_status, steps};
+use crate::devices::{BINDING_TIMEOUT, ClaimStep, extended_status, steps_before_binding};
 use crate::key::Key;
 use crate::node::NodeInfo;
 use crate::plugins::testing::{cluster, scores, verdicts};
@@ -78,8 +78,8 @@ impl Fixture {
         self.0.devices.set_claim(&key(name), Some(Arc::new(typed(claim))))
     }
 
-    fn steps(&self, claim: &str) -> Result<Vec<Step>, String> {
-        steps(
+    fn steps(&self, claim: &str) -> Result<Vec<ClaimStep>, String> {
+        steps_before_binding(
             &self.0.devices,
             &user(claim),
             &self.0.nodes()[0],
@@ -94,7 +94,9 @@ impl Fixture {
         let is_unused = |name: &String| self.0.devices.claim("default", name).is_none();
         let name = (0..usize::MAX).map(|n| format!("claim-{n}")).find(is_unused).expect("an unused name");
         self.claim(&name, devices, Value::Null);
-        let Step::Allocate(claim, allocation) = self.steps(&name)?.remove(0) else { panic!("it has no devices yet") };
+        let ClaimStep::Allocate(claim, allocation) = self.steps(&name)?.remove(0) else {
+            panic!("it has no devices yet")
+        };
         self.0.devices.assume(&key(&name), &claim, Some(allocation.clone()));
         Ok(allocation)
     }
@@ -260,10 +262,10 @@ fn a_pod_is_bound_when_its_claim_is_written_reserved_and_prepared() {
     let conditions = json!({"bindingConditions": ["Attached"], "bindingFailureConditions": ["Broken"]});
     let mut fixture = Fixture::new(json!([with(gpu("x", 0), conditions)]));
     let allocation = json!(*fixture.allocate(only(json!({}))).expect("one is free"));
-    assert!(matches!(fixture.steps("claim-0").as_deref(), Ok([Step::Await(_)])));
+    assert!(matches!(fixture.steps("claim-0").as_deref(), Ok([ClaimStep::Await(_)])));
     assert!(!fixture.claim("claim-0", only(json!({})), json!({"allocation": allocation})));
     assert!(!fixture.assume_nothing("claim-0"));
-    assert!(matches!(fixture.steps("claim-0").as_deref(), Ok([Step::Reserve(_)])));
+    assert!(matches!(fixture.steps("claim-0").as_deref(), Ok([ClaimStep::Reserve(_)])));
     let mut report = |condition: &str, consumer: &str| {
         let said = json!({"type": condition, "status": "True", "reason": "", "message": "", "lastTransitionTime": "2026-01-01T00:00:00Z"});
         let devices = json!([{"driver": "d.io", "pool": "a", "device": "x", "conditions": [said]}]);
@@ -317,9 +319,9 @@ fn each_pod_releases_devices_after_the_binding_timeout() {
         fixture.claim("c", only(json!({})), json!({"allocation": allocation, "reservedFor": reserved}));
         fixture.steps("c").expect("it has its devices").remove(0)
     };
-    assert!(matches!(step("2026-01-01T00:00:01Z", &["p"]), Step::Await(_)));
-    assert!(matches!(step("2026-01-01T00:00:00Z", &["p", "q"]), Step::Release(_)));
-    assert!(matches!(step("2026-01-01T00:00:00Z", &["q"]), Step::Await(_)), "it does not take hold again");
+    assert!(matches!(step("2026-01-01T00:00:01Z", &["p"]), ClaimStep::Await(_)));
+    assert!(matches!(step("2026-01-01T00:00:00Z", &["p", "q"]), ClaimStep::Release(_)));
+    assert!(matches!(step("2026-01-01T00:00:00Z", &["q"]), ClaimStep::Await(_)), "it does not take hold again");
 }
 
 #[test]
@@ -366,9 +368,9 @@ fn a_claim_is_made_where_no_plugin_serves_and_discarded_where_one_does() {
     );
     let (bare, now) = (fixture.0.nodes()[0].clone(), jiff::Timestamp::UNIX_EPOCH);
     let next = |fixture: &Fixture, node: &NodeInfo| {
-        steps(&fixture.0.devices, &p, node, 1, BINDING_TIMEOUT, now).expect("it fits").remove(0)
+        steps_before_binding(&fixture.0.devices, &p, node, 1, BINDING_TIMEOUT, now).expect("it fits").remove(0)
     };
-    let Step::Allocate(new, allocation) = next(&fixture, &bare) else { panic!("it has no claim yet") };
+    let ClaimStep::Allocate(new, allocation) = next(&fixture, &bare) else { panic!("it has no claim yet") };
     let name = key(new.metadata.name.as_deref().expect("a name"));
     fixture.0.devices.assume(&name, &new, Some(allocation));
     assert_eq!(fits(&fixture, "DynamicResources", &q), [false, false], "taken before the claim is made");
@@ -377,11 +379,11 @@ fn a_claim_is_made_where_no_plugin_serves_and_discarded_where_one_does() {
     fixture.0.devices.set_claim(&name, Some(Arc::new(made)));
     assert_eq!(fits(&fixture, "DynamicResources", &q), [false, false], "and when it is seen");
     assert!(fixture.0.devices.assume(&name, &new, None), "the allocation was not written");
-    assert!(matches!(next(&fixture, &bare), Step::Allocate(again, _) if again.metadata.uid.is_some()));
+    assert!(matches!(next(&fixture, &bare), ClaimStep::Allocate(again, _) if again.metadata.uid.is_some()));
 
     let mut with_plugin = NodeInfo::clone(&bare);
     with_plugin.allocatable.scalars.insert("x.io/gpu".into(), 1);
-    assert!(matches!(next(&fixture, &with_plugin), Step::Discard(_)));
+    assert!(matches!(next(&fixture, &with_plugin), ClaimStep::Discard(_)));
     assert_eq!(extended_status(&fixture.0.devices, &p, &with_plugin), Some(None));
 }
 
@@ -425,7 +427,7 @@ fn the_binding_timeout_is_configurable() {
     let now = "2026-01-01T00:00:30Z".parse().expect("a time");
     for (seconds, is_late) in [(30, true), (31, false)] {
         let timeout = std::time::Duration::from_secs(seconds);
-        let steps = steps(&fixture.0.devices, &user("c"), &fixture.0.nodes()[0], 1, timeout, now);
-        assert_eq!(matches!(steps.as_deref(), Ok([Step::Release(_)])), is_late);
+        let steps = steps_before_binding(&fixture.0.devices, &user("c"), &fixture.0.nodes()[0], 1, timeout, now);
+        assert_eq!(matches!(steps.as_deref(), Ok([ClaimStep::Release(_)])), is_late);
     }
 }

@@ -12,7 +12,7 @@ use crate::pod::PodInfo;
 use crate::post_filter::Nomination;
 use crate::profile::{Profile, ProfileConfig};
 use crate::schedule::{Outcome, schedule};
-use crate::snapshot::{Budget, Snapshot};
+use crate::snapshot::{PdbInfo, Snapshot};
 use crate::testing::{node, pod, sized};
 
 fn one_core(name: &str) -> NodeInfo {
@@ -85,7 +85,7 @@ fn budgets_are_respected_while_there_is_a_choice() {
     let mut snapshot = cluster([one_core("a"), one_core("b")], pods);
     check(&snapshot, &sized("p", 500, 9), Ok(("a", &["guarded"])));
     let selector = crate::selector::Selector::equal_to([("app", "db")]);
-    let budget = Budget { selector, allowed: 0, disrupted: Box::new([]) };
+    let budget = PdbInfo { selector, allowed: 0, disrupted: Box::new([]) };
     snapshot.budgets_mut().insert(("default".into(), "db".into()), budget);
     check(&snapshot, &sized("p", 500, 9), Ok(("b", &["free"])));
 }

@@ -8,10 +8,10 @@ use crate::node::NodeInfo;
 use crate::pod::PodInfo;
 use crate::profile::Profile;
 use crate::result_cache::ResultCache;
-use crate::schedule::{Decision, Outcome, decide, schedule};
+use crate::schedule::{Decision, Outcome, run_cycle, schedule};
 use crate::seed::mix;
 use crate::selector::Selector;
-use crate::snapshot::{Budget, Snapshot};
+use crate::snapshot::{PdbInfo, Snapshot};
 use crate::testing::{node, pod, sized};
 
 /// A pseudo-random number generator.
@@ -91,7 +91,8 @@ fn compare(mut rng: Rng) {
             3 => snapshot.nominate(name, new.clone()),
             4 => {
                 let allowed = rng.roll(2) as i32;
-                let budget = Budget { selector: Selector::equal_to([("app", "db")]), allowed, disrupted: Box::new([]) };
+                let budget =
+                    PdbInfo { selector: Selector::equal_to([("app", "db")]), allowed, disrupted: Box::new([]) };
                 snapshot.budgets_mut().insert(("default".into(), "db".into()), budget);
             }
             5..=8 if !placed.is_empty() => {
@@ -107,7 +108,7 @@ fn compare(mut rng: Rng) {
         // The pod may already be nominated to a node.
         let asked = if rng.roll(2) == 0 { new } else { Arc::new(asking("other", &mut rng)) };
         let expected = schedule(&profile, &snapshot, &asked, turn);
-        let decided = decide(&profile, &snapshot, &asked, turn, Some(&mut cache), false, &mut |_| {});
+        let decided = run_cycle(&profile, &snapshot, &asked, turn, Some(&mut cache), false, &mut |_| {});
         assert_eq!(describe(&decided), describe(&expected), "turn {turn}");
     }
 }

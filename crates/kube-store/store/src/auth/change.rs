@@ -13,7 +13,7 @@ use crate::pb::kvraft::{self, auth_change::Change};
 
 /// The effect of a change on tokens, and on whether credentials are checked.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Effect {
+pub enum AuthEffect {
     None,
     Enabled,
     /// Authentication was disabled, which invalidates all tokens.
@@ -29,7 +29,7 @@ pub enum Effect {
 
 impl Store {
     /// Atomically applies the change that is at `index` in the log.
-    pub fn apply(&mut self, change: Change, index: u64) -> Result<Effect, Error> {
+    pub fn apply(&mut self, change: Change, index: u64) -> Result<AuthEffect, Error> {
         let before = self.revision;
         let effect = match change {
             Change::Enable(_) => self.enable(),
@@ -49,34 +49,34 @@ impl Store {
         effect
     }
 
-    fn bump_revision(&mut self) -> Effect {
+    fn bump_revision(&mut self) -> AuthEffect {
         self.revision += 1;
-        Effect::None
+        AuthEffect::None
     }
 
     /// Enabling twice is not an error. The auth revision does not change, so existing tokens stay valid.
-    fn enable(&mut self) -> Result<Effect, Error> {
+    fn enable(&mut self) -> Result<AuthEffect, Error> {
         if self.enabled {
-            return Ok(Effect::None);
+            return Ok(AuthEffect::None);
         }
         let root = self.users.get(ROOT).ok_or(Error::RootUserNotExist)?;
         if !root.is_root() {
             return Err(Error::RootRoleNotExist);
         }
         self.enabled = true;
-        Ok(Effect::Enabled)
+        Ok(AuthEffect::Enabled)
     }
 
-    fn disable(&mut self) -> Effect {
+    fn disable(&mut self) -> AuthEffect {
         if !self.enabled {
-            return Effect::None;
+            return AuthEffect::None;
         }
         self.enabled = false;
         self.bump_revision();
-        Effect::Disabled
+        AuthEffect::Disabled
     }
 
-    fn user_add(&mut self, r: pb::AuthUserAddRequest) -> Result<Effect, Error> {
+    fn user_add(&mut self, r: pb::AuthUserAddRequest) -> Result<AuthEffect, Error> {
         if r.name.is_empty() {
             return Err(Error::UserEmpty);
         }
@@ -89,38 +89,38 @@ impl Store {
         Ok(self.bump_revision())
     }
 
-    fn user_delete(&mut self, r: pb::AuthUserDeleteRequest) -> Result<Effect, Error> {
+    fn user_delete(&mut self, r: pb::AuthUserDeleteRequest) -> Result<AuthEffect, Error> {
         if self.enabled && r.name == ROOT {
             return Err(Error::InvalidManagement);
         }
         self.users.remove(&r.name).ok_or(Error::UserNotFound)?;
         self.bump_revision();
-        Ok(Effect::Revoked(r.name))
+        Ok(AuthEffect::Revoked(r.name))
     }
 
-    fn user_change_password(&mut self, r: pb::AuthUserChangePasswordRequest) -> Result<Effect, Error> {
+    fn user_change_password(&mut self, r: pb::AuthUserChangePasswordRequest) -> Result<AuthEffect, Error> {
         let user = self.users.get_mut(&r.name).ok_or(Error::UserNotFound)?;
         if !user.no_password {
             user.password = r.hashed_password;
         }
         self.bump_revision();
-        Ok(Effect::Revoked(r.name))
+        Ok(AuthEffect::Revoked(r.name))
     }
 
     /// The role `root` can be granted before it was added.
-    fn user_grant_role(&mut self, r: pb::AuthUserGrantRoleRequest) -> Result<Effect, Error> {
+    fn user_grant_role(&mut self, r: pb::AuthUserGrantRoleRequest) -> Result<AuthEffect, Error> {
         let user = self.users.get_mut(&r.user).ok_or(Error::UserNotFound)?;
         if r.role != ROOT && !self.roles.contains_key(&r.role) {
             return Err(Error::RoleNotFound);
         }
         if !user.roles.insert(r.role) {
-            return Ok(Effect::None);
+            return Ok(AuthEffect::None);
         }
         self.merge_permissions(&r.user);
         Ok(self.bump_revision())
     }
 
-    fn user_revoke_role(&mut self, r: &pb::AuthUserRevokeRoleRequest) -> Result<Effect, Error> {
+    fn user_revoke_role(&mut self, r: &pb::AuthUserRevokeRoleRequest) -> Result<AuthEffect, Error> {
         if self.enabled && r.name == ROOT && r.role == ROOT {
             return Err(Error::InvalidManagement);
         }
@@ -132,7 +132,7 @@ impl Store {
         Ok(self.bump_revision())
     }
 
-    fn role_add(&mut self, r: pb::AuthRoleAddRequest) -> Result<Effect, Error> {
+    fn role_add(&mut self, r: pb::AuthRoleAddRequest) -> Result<AuthEffect, Error> {
         if r.name.is_empty() {
             return Err(Error::RoleEmpty);
         }
@@ -143,23 +143,23 @@ impl Store {
         Ok(self.bump_revision())
     }
 
-    fn role_delete(&mut self, role: &str) -> Result<Effect, Error> {
+    fn role_delete(&mut self, role: &str) -> Result<AuthEffect, Error> {
         if self.enabled && role == ROOT {
             return Err(Error::InvalidManagement);
         }
         self.roles.remove(role).ok_or(Error::RoleNotFound)?;
-        for user in self.users_with(role) {
+        for user in self.users_with_role(role) {
             self.users.get_mut(&user).expect("just found").roles.remove(role);
             self.merge_permissions(&user);
         }
         Ok(self.bump_revision())
     }
 
-    fn users_with(&self, role: &str) -> BTreeSet<String> {
+    fn users_with_role(&self, role: &str) -> BTreeSet<String> {
         self.users.iter().filter(|(_, user)| user.roles.contains(role)).map(|(name, _)| name.clone()).collect()
     }
 
-    fn role_grant_permission(&mut self, r: pb::AuthRoleGrantPermissionRequest) -> Result<Effect, Error> {
+    fn role_grant_permission(&mut self, r: pb::AuthRoleGrantPermissionRequest) -> Result<AuthEffect, Error> {
         let permission = r.perm.ok_or(Error::PermissionNotGiven)?;
         if !is_valid(&permission.key, &permission.range_end) {
             return Err(Error::InvalidManagement);
@@ -172,7 +172,7 @@ impl Store {
         Ok(self.bump_revision())
     }
 
-    fn role_revoke_permission(&mut self, r: pb::AuthRoleRevokePermissionRequest) -> Result<Effect, Error> {
+    fn role_revoke_permission(&mut self, r: pb::AuthRoleRevokePermissionRequest) -> Result<AuthEffect, Error> {
         let role = self.roles.get_mut(&r.role).ok_or(Error::RoleNotFound)?;
         role.remove(&(r.key, r.range_end)).ok_or(Error::PermissionNotGranted)?;
         self.merge_permissions_of_role(&r.role);
@@ -180,19 +180,19 @@ impl Store {
     }
 
     fn merge_permissions_of_role(&mut self, role: &str) {
-        for user in self.users_with(role) {
+        for user in self.users_with_role(role) {
             self.merge_permissions(&user);
         }
     }
 
     /// Assigns a token. The password was verified at the request's auth revision, so the request fails if that is
     /// outdated.
-    fn authenticate(&self, r: kvraft::Authenticate, index: u64) -> Result<Effect, Error> {
+    fn authenticate(&self, r: kvraft::Authenticate, index: u64) -> Result<AuthEffect, Error> {
         self.password_hash(&r.user)?;
         if r.revision != self.revision {
             return Err(Error::OldRevision);
         }
-        Ok(Effect::Assigned { token: format!("{}.{index}", r.token), user: r.user })
+        Ok(AuthEffect::Assigned { token: format!("{}.{index}", r.token), user: r.user })
     }
 }
 

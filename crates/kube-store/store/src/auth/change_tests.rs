@@ -65,7 +65,7 @@ fn disable() -> Change {
 }
 
 /// Applies a change, and checks its result and its effect on the auth revision. A rejected change must have none.
-fn check(store: &mut Store, change: Change, expected: Result<(Effect, u64), Error>) {
+fn check(store: &mut Store, change: Change, expected: Result<(AuthEffect, u64), Error>) {
     let before = store.revision();
     let words = format!("{change:?}");
     let effect = store.apply(change, 7);
@@ -75,7 +75,7 @@ fn check(store: &mut Store, change: Change, expected: Result<(Effect, u64), Erro
 #[test]
 fn users_and_roles() {
     let store = &mut Store::default();
-    let done = || Ok((Effect::None, 1));
+    let done = || Ok((AuthEffect::None, 1));
     check(store, user_add(""), Err(Error::UserEmpty));
     check(store, user_add("ann"), done());
     check(store, user_add("ann"), Err(Error::UserExists));
@@ -85,7 +85,7 @@ fn users_and_roles() {
     check(store, grant_role("bob", "reader"), Err(Error::UserNotFound));
     check(store, grant_role("ann", "none"), Err(Error::RoleNotFound));
     check(store, grant_role("ann", "reader"), done());
-    check(store, grant_role("ann", "reader"), Ok((Effect::None, 0)));
+    check(store, grant_role("ann", "reader"), Ok((AuthEffect::None, 0)));
     check(store, revoke_role("bob", "reader"), Err(Error::UserNotFound));
     check(store, revoke_role("ann", "none"), Err(Error::RoleNotGranted));
     check(store, revoke_role("ann", "reader"), done());
@@ -94,15 +94,15 @@ fn users_and_roles() {
     check(store, role_delete("reader"), done());
     assert_eq!(store.roles_of("ann"), Ok(Vec::new()));
     check(store, password("bob"), Err(Error::UserNotFound));
-    check(store, password("ann"), Ok((Effect::Revoked("ann".to_owned()), 1)));
-    check(store, user_delete("ann"), Ok((Effect::Revoked("ann".to_owned()), 1)));
+    check(store, password("ann"), Ok((AuthEffect::Revoked("ann".to_owned()), 1)));
+    check(store, user_delete("ann"), Ok((AuthEffect::Revoked("ann".to_owned()), 1)));
     check(store, user_delete("ann"), Err(Error::UserNotFound));
 }
 
 #[test]
 fn permissions() {
     let store = &mut Store::default();
-    let done = || Ok((Effect::None, 1));
+    let done = || Ok((AuthEffect::None, 1));
     check(store, permit("reader", "a", ""), Err(Error::RoleNotFound));
     check(store, role_add("reader"), done());
     let nothing = pb::AuthRoleGrantPermissionRequest { name: "reader".to_owned(), perm: None };
@@ -123,19 +123,19 @@ fn permissions() {
 fn root_comes_before_enabling_and_stays() {
     let store = &mut Store::default();
     check(store, enable(), Err(Error::RootUserNotExist));
-    check(store, user_add(ROOT), Ok((Effect::None, 1)));
+    check(store, user_add(ROOT), Ok((AuthEffect::None, 1)));
     check(store, enable(), Err(Error::RootRoleNotExist));
-    check(store, grant_role(ROOT, ROOT), Ok((Effect::None, 1)));
+    check(store, grant_role(ROOT, ROOT), Ok((AuthEffect::None, 1)));
     check(store, authenticate(ROOT, 3), Err(Error::NotEnabled));
-    check(store, enable(), Ok((Effect::Enabled, 0)));
-    check(store, enable(), Ok((Effect::None, 0)));
-    check(store, role_add(ROOT), Ok((Effect::None, 1)));
+    check(store, enable(), Ok((AuthEffect::Enabled, 0)));
+    check(store, enable(), Ok((AuthEffect::None, 0)));
+    check(store, role_add(ROOT), Ok((AuthEffect::None, 1)));
     for change in [user_delete(ROOT), revoke_role(ROOT, ROOT), role_delete(ROOT)] {
         check(store, change, Err(Error::InvalidManagement));
     }
-    check(store, disable(), Ok((Effect::Disabled, 1)));
-    check(store, disable(), Ok((Effect::None, 0)));
-    check(store, user_delete(ROOT), Ok((Effect::Revoked(ROOT.to_owned()), 1)));
+    check(store, disable(), Ok((AuthEffect::Disabled, 1)));
+    check(store, disable(), Ok((AuthEffect::None, 0)));
+    check(store, user_delete(ROOT), Ok((AuthEffect::Revoked(ROOT.to_owned()), 1)));
 }
 
 #[test]
@@ -152,9 +152,9 @@ fn a_token_is_assigned_at_the_revision_of_its_password() {
     let revision = store.revision();
     check(store, authenticate("nobody", revision), Err(Error::Failed));
     check(store, authenticate("silent", revision), Err(Error::Failed));
-    let assigned = Effect::Assigned { token: "letters.7".to_owned(), user: ROOT.to_owned() };
+    let assigned = AuthEffect::Assigned { token: "letters.7".to_owned(), user: ROOT.to_owned() };
     check(store, authenticate(ROOT, revision), Ok((assigned, 0)));
-    check(store, password(ROOT), Ok((Effect::Revoked(ROOT.to_owned()), 1)));
+    check(store, password(ROOT), Ok((AuthEffect::Revoked(ROOT.to_owned()), 1)));
     check(store, authenticate(ROOT, revision), Err(Error::OldRevision));
 }
 
@@ -174,5 +174,5 @@ fn a_checkpoint_keeps_everything() {
     ] {
         store.apply(change, 1).expect("valid");
     }
-    assert_eq!(Store::restore(Some(store.head())), *store);
+    assert_eq!(Store::restore(Some(store.to_checkpoint())), *store);
 }

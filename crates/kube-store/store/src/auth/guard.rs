@@ -43,13 +43,13 @@ impl<'a> PermissionChecker<'a> {
         Ok((!user.is_root()).then_some(&user.permissions))
     }
 
-    pub fn authenticated(&self) -> Result<(), Error> {
+    pub fn require_authenticated(&self) -> Result<(), Error> {
         self.caller().map(|_| ())
     }
 
     /// Requires the role `root`. The caller's auth revision is not checked, because otherwise a JWT would be valid for
     /// only one auth change.
-    pub fn admin(&self) -> Result<(), Error> {
+    pub fn require_admin(&self) -> Result<(), Error> {
         let Some(caller) = self.caller()? else {
             return Ok(());
         };
@@ -64,68 +64,68 @@ impl<'a> PermissionChecker<'a> {
         }
     }
 
-    pub fn read(&self, keys: &KeyRange) -> Result<(), Error> {
+    pub fn check_read(&self, keys: &KeyRange) -> Result<(), Error> {
         self.check(|permissions| permissions.may_read(keys))
     }
 
-    pub fn range(&self, r: &pb::RangeRequest) -> Result<(), Error> {
+    pub fn check_range(&self, r: &pb::RangeRequest) -> Result<(), Error> {
         self.check(|permissions| may_range(permissions, r))
     }
 
-    pub fn put(&self, r: &pb::PutRequest, leases: &Leases) -> Result<(), Error> {
+    pub fn check_put(&self, r: &pb::PutRequest, leases: &Leases) -> Result<(), Error> {
         self.check(|permissions| may_put(permissions, r, leases))
     }
 
-    pub fn delete(&self, r: &pb::DeleteRangeRequest) -> Result<(), Error> {
+    pub fn check_delete(&self, r: &pb::DeleteRangeRequest) -> Result<(), Error> {
         self.check(|permissions| may_delete(permissions, r))
     }
 
-    pub fn txn(&self, r: &pb::TxnRequest, leases: &Leases) -> Result<(), Error> {
+    pub fn check_txn(&self, r: &pb::TxnRequest, leases: &Leases) -> Result<(), Error> {
         self.check(|permissions| may_txn(permissions, r, leases))
     }
 
     /// Requires write access to all keys of a lease, as attaching to it or revoking it does.
-    pub fn write_attached(&self, lease: Option<&Lease>) -> Result<(), Error> {
-        self.check(|permissions| attached(lease).all(|key| permissions.may_write(&key)))
+    pub fn check_lease_write(&self, lease: Option<&Lease>) -> Result<(), Error> {
+        self.check(|permissions| lease_key_ranges(lease).all(|key| permissions.may_write(&key)))
     }
 
     /// Requires read access to all keys of a lease, as listing them does.
-    pub fn read_attached(&self, lease: Option<&Lease>) -> Result<(), Error> {
-        self.check(|permissions| attached(lease).all(|key| permissions.may_read(&key)))
+    pub fn check_lease_read(&self, lease: Option<&Lease>) -> Result<(), Error> {
+        self.check(|permissions| lease_key_ranges(lease).all(|key| permissions.may_read(&key)))
     }
 
     /// Anyone may authenticate. All other auth changes require the role `root`.
-    pub fn change(&self, change: &Change) -> Result<(), Error> {
+    pub fn check_auth_change(&self, change: &Change) -> Result<(), Error> {
         match change {
             Change::Authenticate(_) => Ok(()),
-            _ => self.admin(),
+            _ => self.require_admin(),
         }
     }
 
     /// Users may read their own record. Other records require the role `root`.
-    pub fn user_get(&self, name: &str) -> Result<(), Error> {
+    pub fn check_user_get(&self, name: &str) -> Result<(), Error> {
         match self.caller()? {
             Some(caller) if caller.user == name => Ok(()),
-            _ => self.admin(),
+            _ => self.require_admin(),
         }
     }
 
-    pub fn role_get(&self, role: &str) -> Result<(), Error> {
+    pub fn check_role_get(&self, role: &str) -> Result<(), Error> {
         let user = self.caller()?.and_then(|caller| self.user(caller));
-        if user.is_some_and(|user| user.roles.contains(role)) { Ok(()) } else { self.admin() }
+        if user.is_some_and(|user| user.roles.contains(role)) { Ok(()) } else { self.require_admin() }
     }
 }
 
-fn keys(key: &Bytes, range_end: &Bytes) -> KeyRange {
+fn key_range(key: &Bytes, range_end: &Bytes) -> KeyRange {
     KeyRange::from_wire(key.clone(), range_end.clone())
 }
 
-fn attached(lease: Option<&Lease>) -> impl Iterator<Item = KeyRange> {
+fn lease_key_ranges(lease: Option<&Lease>) -> impl Iterator<Item = KeyRange> {
     lease.into_iter().flat_map(|lease| &lease.keys).map(|key| KeyRange::Single(key.clone()))
 }
 
 fn may_range(permissions: &Permissions, r: &pb::RangeRequest) -> bool {
-    permissions.may_read(&keys(&r.key, &r.range_end))
+    permissions.may_read(&key_range(&r.key, &r.range_end))
 }
 
 /// `prev_kv` also requires read access, and a lease requires write access to all keys that are attached to it.
@@ -133,11 +133,11 @@ fn may_put(permissions: &Permissions, r: &pb::PutRequest, leases: &Leases) -> bo
     let key = KeyRange::Single(r.key.clone());
     permissions.may_write(&key)
         && (!r.prev_kv || permissions.may_read(&key))
-        && attached(leases.get(r.lease)).all(|key| permissions.may_write(&key))
+        && lease_key_ranges(leases.get(r.lease)).all(|key| permissions.may_write(&key))
 }
 
 fn may_delete(permissions: &Permissions, r: &pb::DeleteRangeRequest) -> bool {
-    let keys = keys(&r.key, &r.range_end);
+    let keys = key_range(&r.key, &r.range_end);
     permissions.may_write(&keys) && (!r.prev_kv || permissions.may_read(&keys))
 }
 
@@ -150,7 +150,7 @@ fn may_txn(permissions: &Permissions, r: &pb::TxnRequest, leases: &Leases) -> bo
         Some(Request::RequestTxn(r)) => may_txn(permissions, r, leases),
         None => true,
     };
-    r.compare.iter().all(|compare| permissions.may_read(&keys(&compare.key, &compare.range_end)))
+    r.compare.iter().all(|compare| permissions.may_read(&key_range(&compare.key, &compare.range_end)))
         && r.success.iter().chain(&r.failure).all(may)
 }
 

@@ -40,12 +40,12 @@ fn principal(store: &Store, user: &str) -> Principal {
 /// Runs the same check as ann and as root. Root is always allowed.
 fn check(check: impl Fn(PermissionChecker<'_>) -> Result<(), Error>, expected: Result<(), Error>) {
     let store = store();
-    assert_eq!(check(store.guard(&principal(&store, "ann"))), expected);
-    assert_eq!(check(store.guard(&principal(&store, ROOT))), Ok(()));
-    assert_eq!(check(store.guard(&Principal::Member)), Ok(()));
-    assert_eq!(check(store.guard(&Principal::Anonymous)), Err(Error::UserEmpty));
+    assert_eq!(check(store.permission_checker(&principal(&store, "ann"))), expected);
+    assert_eq!(check(store.permission_checker(&principal(&store, ROOT))), Ok(()));
+    assert_eq!(check(store.permission_checker(&Principal::Member)), Ok(()));
+    assert_eq!(check(store.permission_checker(&Principal::Anonymous)), Err(Error::UserEmpty));
     let open = Store::default();
-    assert_eq!(check(open.guard(&Principal::Anonymous)), Ok(()), "disabled");
+    assert_eq!(check(open.permission_checker(&Principal::Anonymous)), Ok(()), "disabled");
 }
 
 const DENIED: Result<(), Error> = Err(Error::PermissionDenied);
@@ -65,18 +65,18 @@ fn delete(key: &'static str, end: &'static str) -> pb::DeleteRangeRequest {
 #[test]
 fn single_requests() {
     let leases = Leases::default();
-    check(|g| g.range(&range("app/", "app0")), Ok(()));
-    check(|g| g.range(&range("app/x", "")), Ok(()));
-    check(|g| g.range(&range("app/x", "\0")), DENIED);
-    check(|g| g.range(&range("own", "")), DENIED);
-    check(|g| g.put(&put("app/lock"), &leases), Ok(()));
-    check(|g| g.put(&put("app/x"), &leases), DENIED);
-    check(|g| g.put(&put("own"), &leases), Ok(()));
-    check(|g| g.put(&pb::PutRequest { prev_kv: true, ..put("own") }, &leases), DENIED);
-    check(|g| g.put(&pb::PutRequest { prev_kv: true, ..put("app/lock") }, &leases), Ok(()));
-    check(|g| g.delete(&delete("own", "")), Ok(()));
-    check(|g| g.delete(&delete("own", "\0")), DENIED);
-    check(|g| g.delete(&pb::DeleteRangeRequest { prev_kv: true, ..delete("own", "") }), DENIED);
+    check(|g| g.check_range(&range("app/", "app0")), Ok(()));
+    check(|g| g.check_range(&range("app/x", "")), Ok(()));
+    check(|g| g.check_range(&range("app/x", "\0")), DENIED);
+    check(|g| g.check_range(&range("own", "")), DENIED);
+    check(|g| g.check_put(&put("app/lock"), &leases), Ok(()));
+    check(|g| g.check_put(&put("app/x"), &leases), DENIED);
+    check(|g| g.check_put(&put("own"), &leases), Ok(()));
+    check(|g| g.check_put(&pb::PutRequest { prev_kv: true, ..put("own") }, &leases), DENIED);
+    check(|g| g.check_put(&pb::PutRequest { prev_kv: true, ..put("app/lock") }, &leases), Ok(()));
+    check(|g| g.check_delete(&delete("own", "")), Ok(()));
+    check(|g| g.check_delete(&delete("own", "\0")), DENIED);
+    check(|g| g.check_delete(&pb::DeleteRangeRequest { prev_kv: true, ..delete("own", "") }), DENIED);
 }
 
 fn op(request: Request) -> pb::RequestOp {
@@ -86,7 +86,7 @@ fn op(request: Request) -> pb::RequestOp {
 #[test]
 fn every_branch_of_a_transaction() {
     let leases = Leases::default();
-    let check = |r: pb::TxnRequest, expected| check(|g| g.txn(&r, &leases), expected);
+    let check = |r: pb::TxnRequest, expected| check(|g| g.check_txn(&r, &leases), expected);
     let compare = |key: &'static str, end: &'static str| pb::TxnRequest {
         compare: vec![pb::Compare { key: key.into(), range_end: end.into(), ..Default::default() }],
         ..Default::default()
@@ -117,33 +117,33 @@ fn every_branch_of_a_transaction() {
 fn a_lease_is_judged_by_its_keys() {
     let mut kv = mvcc::Store::default();
     for (id, keys) in [(1, vec![]), (2, vec!["own", "app/lock"]), (3, vec!["other"])] {
-        kv.grant(id, 10).expect("a new lease");
+        kv.grant_lease(id, 10).expect("a new lease");
         for key in keys {
             kv.put(mvcc::Put { key: key.into(), lease: id, ..Default::default() }).expect("a plain put");
         }
     }
     let leases = kv.leases();
     for (id, expected) in [(1, Ok(())), (2, Ok(())), (3, DENIED), (4, Ok(()))] {
-        check(|g| g.write_attached(leases.get(id)), expected);
-        check(|g| g.put(&pb::PutRequest { lease: id, ..put("own") }, leases), expected);
+        check(|g| g.check_lease_write(leases.get(id)), expected);
+        check(|g| g.check_put(&pb::PutRequest { lease: id, ..put("own") }, leases), expected);
     }
-    check(|g| g.read_attached(leases.get(1)), Ok(()));
-    check(|g| g.read_attached(leases.get(2)), DENIED);
+    check(|g| g.check_lease_read(leases.get(1)), Ok(()));
+    check(|g| g.check_lease_read(leases.get(2)), DENIED);
 }
 
 #[test]
 fn administration() {
-    check(|g| g.admin(), DENIED);
-    check(|g| g.authenticated(), Ok(()));
-    check(|g| g.user_get("ann"), Ok(()));
-    check(|g| g.user_get(ROOT), DENIED);
-    check(|g| g.role_get("writer"), Ok(()));
-    check(|g| g.role_get("other"), DENIED);
-    check(|g| g.change(&Change::Disable(pb::AuthDisableRequest {})), DENIED);
+    check(|g| g.require_admin(), DENIED);
+    check(|g| g.require_authenticated(), Ok(()));
+    check(|g| g.check_user_get("ann"), Ok(()));
+    check(|g| g.check_user_get(ROOT), DENIED);
+    check(|g| g.check_role_get("writer"), Ok(()));
+    check(|g| g.check_role_get("other"), DENIED);
+    check(|g| g.check_auth_change(&Change::Disable(pb::AuthDisableRequest {})), DENIED);
     let store = store();
     let authenticate = Change::Authenticate(Default::default());
-    assert_eq!(store.guard(&Principal::Anonymous).change(&authenticate), Ok(()));
-    assert_eq!(store.guard(&principal(&store, "gone")).admin(), Err(Error::UserNotFound));
+    assert_eq!(store.permission_checker(&Principal::Anonymous).check_auth_change(&authenticate), Ok(()));
+    assert_eq!(store.permission_checker(&principal(&store, "gone")).require_admin(), Err(Error::UserNotFound));
 }
 
 #[test]
@@ -152,10 +152,10 @@ fn an_old_auth_revision_is_rejected() {
     let (ann, root) = (principal(&store, "ann"), principal(&store, ROOT));
     let gone = principal(&store, "gone");
     let key = KeyRange::Single("app/x".into());
-    assert_eq!(store.guard(&gone).read(&key), DENIED);
+    assert_eq!(store.permission_checker(&gone).check_read(&key), DENIED);
     store.apply(Change::RoleAdd(pb::AuthRoleAddRequest { name: "new".to_owned() }), 1).expect("valid");
-    assert_eq!(store.guard(&ann).read(&key), Err(Error::OldRevision));
-    assert_eq!(store.guard(&root).read(&key), Err(Error::OldRevision));
-    assert_eq!(store.guard(&root).admin(), Ok(()));
-    assert_eq!(store.guard(&principal(&store, "ann")).read(&key), Ok(()));
+    assert_eq!(store.permission_checker(&ann).check_read(&key), Err(Error::OldRevision));
+    assert_eq!(store.permission_checker(&root).check_read(&key), Err(Error::OldRevision));
+    assert_eq!(store.permission_checker(&root).require_admin(), Ok(()));
+    assert_eq!(store.permission_checker(&principal(&store, "ann")).check_read(&key), Ok(()));
 }

@@ -22,7 +22,7 @@ mod guard;
 mod permissions;
 mod store;
 
-pub use change::Effect;
+pub use change::AuthEffect;
 pub use guard::PermissionChecker;
 pub use store::Store;
 

@@ -7,22 +7,22 @@ use crate::pb::authpb::permission::Type;
 
 /// The end of a key range. A greater value includes more keys.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
-enum End {
+enum RangeEnd {
     Before(Bytes),
     Open,
 }
 
 /// Disjoint, non-adjacent key ranges, sorted by their start.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-struct Ranges(Vec<(Bytes, End)>);
+struct Ranges(Vec<(Bytes, RangeEnd)>);
 
 impl Ranges {
-    fn merge(mut ranges: Vec<(Bytes, End)>) -> Ranges {
+    fn merge(mut ranges: Vec<(Bytes, RangeEnd)>) -> Ranges {
         ranges.sort();
-        let mut merged: Vec<(Bytes, End)> = Vec::with_capacity(ranges.len());
+        let mut merged: Vec<(Bytes, RangeEnd)> = Vec::with_capacity(ranges.len());
         for (start, end) in ranges {
             match merged.last_mut() {
-                Some((_, last)) if *last >= End::Before(start.clone()) => *last = end.max(last.clone()),
+                Some((_, last)) if *last >= RangeEnd::Before(start.clone()) => *last = end.max(last.clone()),
                 _ => merged.push((start, end)),
             }
         }
@@ -30,19 +30,19 @@ impl Ranges {
     }
 
     fn contain(&self, keys: &KeyRange) -> bool {
-        let (start, end) = span(keys);
+        let (start, end) = range_bounds(keys);
         let before = self.0.partition_point(|(first, _)| *first <= start);
-        before > 0 && self.0[before - 1].1 >= end && self.0[before - 1].1 > End::Before(start)
+        before > 0 && self.0[before - 1].1 >= end && self.0[before - 1].1 > RangeEnd::Before(start)
     }
 }
 
 /// Returns the start and end of a range. A single key ends at its successor, which is the key followed by a zero byte.
-fn span(keys: &KeyRange) -> (Bytes, End) {
+fn range_bounds(keys: &KeyRange) -> (Bytes, RangeEnd) {
     let start = keys.start().clone();
     let end = match keys {
-        KeyRange::Single(key) => End::Before([&key[..], &[0]].concat().into()),
-        KeyRange::Between(_, end) => End::Before(end.clone()),
-        KeyRange::From(_) => End::Open,
+        KeyRange::Single(key) => RangeEnd::Before([&key[..], &[0]].concat().into()),
+        KeyRange::Between(_, end) => RangeEnd::Before(end.clone()),
+        KeyRange::From(_) => RangeEnd::Open,
     };
     (start, end)
 }
@@ -62,10 +62,10 @@ impl Permissions {
                 continue;
             }
             if kind != Type::Write {
-                read.push(span(keys));
+                read.push(range_bounds(keys));
             }
             if kind != Type::Read {
-                write.push(span(keys));
+                write.push(range_bounds(keys));
             }
         }
         Permissions { read: Ranges::merge(read), write: Ranges::merge(write) }

@@ -56,7 +56,7 @@ impl Store {
         self.revision
     }
 
-    pub fn guard<'a>(&'a self, principal: &'a Principal) -> PermissionChecker<'a> {
+    pub fn permission_checker<'a>(&'a self, principal: &'a Principal) -> PermissionChecker<'a> {
         PermissionChecker { store: self, principal }
     }
 
@@ -112,7 +112,7 @@ impl Store {
     }
 
     /// Returns the users and roles in the form that a checkpoint's header stores.
-    pub fn head(&self) -> kvraft::Auth {
+    pub fn to_checkpoint(&self) -> kvraft::Auth {
         let user = |(name, user): (&String, &User)| authpb::User {
             name: Bytes::copy_from_slice(name.as_bytes()),
             password: Bytes::copy_from_slice(user.password.as_bytes()),

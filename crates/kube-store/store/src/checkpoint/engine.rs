@@ -20,13 +20,13 @@ use super::file::Storage;
 /// The size of redb's page cache. At most half of it holds dirty pages.
 const CACHE_BYTES: usize = 4 << 20;
 /// The size of the entries in one transaction. Even with redb's overhead, its dirty pages easily fit in the cache.
-pub const STEP_BYTES: usize = 512 << 10;
+pub const TRANSACTION_BYTES: usize = 512 << 10;
 
 /// The commit duration of every redb transaction in this process, including any sync, with etcd's buckets.
 pub static COMMIT_SECONDS: LazyLock<Histogram> = LazyLock::new(|| Histogram::new(exponential_buckets(0.001, 2.0, 14)));
 
 pub struct Engine {
-    /// The open database. It is empty from [`RedbEngine::close_until_used`] until the next use.
+    /// The open database. It is empty from [`Engine::close_until_used`] until the next use.
     open: OnceCell<Open>,
     /// The file and its directory. Absent with the simulated disks of tests.
     file: Option<(File, PathBuf)>,
@@ -65,7 +65,7 @@ impl Engine {
     }
 
     #[cfg(test)]
-    pub fn on(backend: impl redb::StorageBackend, verified: bool) -> Result<Engine> {
+    pub fn with_backend(backend: impl redb::StorageBackend, verified: bool) -> Result<Engine> {
         Ok(Engine::of(Open { db: builder(verified).create_with_backend(backend)?, is_frozen: Arc::default() }, None))
     }
 
@@ -94,20 +94,20 @@ impl Engine {
     /// Frees redb's cache, which only closing the database does. Returns whether it was closed.
     ///
     /// Closing is not allowed to write, so it cannot fail on a full disk. The file stays as after a crash.
-    pub fn suspend(&mut self) -> bool {
+    pub fn close_until_used(&mut self) -> bool {
         if self.has_undurable_commits || !self.has_committed || self.file.is_none() {
             return false;
         }
         self.open.take().inspect(|open| open.is_frozen.store(true, Ordering::Relaxed)).is_some()
     }
 
-    /// Runs a non-durable transaction, which [`RedbEngine::write_durable`] later makes durable.
-    pub fn step<T>(&mut self, body: impl FnOnce(&WriteTransaction) -> Result<T>) -> Result<T> {
+    /// Runs a non-durable transaction, which [`Engine::write_durable`] later makes durable.
+    pub fn write_non_durable<T>(&mut self, body: impl FnOnce(&WriteTransaction) -> Result<T>) -> Result<T> {
         self.write(Durability::None, body)
     }
 
     /// Runs the last transaction of a checkpoint, and makes it and all earlier ones durable.
-    pub fn finish<T>(&mut self, body: impl FnOnce(&WriteTransaction) -> Result<T>) -> Result<T> {
+    pub fn write_durable<T>(&mut self, body: impl FnOnce(&WriteTransaction) -> Result<T>) -> Result<T> {
         let done = self.write(Durability::Immediate, body)?;
         (self.has_undurable_commits, self.has_committed) = (false, true);
         Ok(done)

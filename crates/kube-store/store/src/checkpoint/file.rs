@@ -64,7 +64,7 @@ impl Storage {
     }
 
     /// Changes the file unless it is frozen, and discards what was read ahead.
-    fn change<T>(&self, change: impl FnOnce(&File) -> io::Result<T>) -> Result<T, BackendError> {
+    fn modify_file<T>(&self, change: impl FnOnce(&File) -> io::Result<T>) -> Result<T, BackendError> {
         if self.is_frozen.load(Ordering::Relaxed) {
             return Err(io::Error::from(io::ErrorKind::ReadOnlyFilesystem).into());
         }
@@ -94,7 +94,7 @@ impl StorageBackend for Storage {
     }
 
     fn set_len(&self, length: u64) -> Result<(), BackendError> {
-        self.change(|file| reserve::set_len(&self.dir, file, length))
+        self.modify_file(|file| reserve::set_len(&self.dir, file, length))
     }
 
     fn sync_data(&self) -> Result<(), BackendError> {
@@ -107,7 +107,7 @@ impl StorageBackend for Storage {
             self.sync_data()?;
         }
         self.unsynced_bytes.fetch_add(data.len(), Ordering::Relaxed);
-        self.change(|file| {
+        self.modify_file(|file| {
             loop {
                 match file.write_all_at(data, offset) {
                     Err(error) if reserve::is_disk_full(&error) && reserve::transfer(&self.dir, file, offset) => {}

@@ -12,7 +12,7 @@ use prost::Message;
 use redb::{Database, ReadOnlyTable, ReadableDatabase, ReadableTable, ReadableTableMetadata, TableError};
 
 use super::record::{Key, Reassembler};
-use super::redb::{HEAD, META, RECORDS, entry_bytes};
+use super::redb::{HEADER_KEY, META, RECORDS, entry_bytes};
 use crate::pb::kvraft;
 use crate::state::State;
 
@@ -25,7 +25,7 @@ type Batch = Vec<(Revision, KeyValue)>;
 
 /// Returns the state and the total size of its entries, or `None` if no checkpoint was ever saved.
 pub fn load(db: &Database) -> Result<Option<(State, u64)>> {
-    let Some(head) = head(db)? else { return Ok(None) };
+    let Some(head) = read_header(db)? else { return Ok(None) };
     let read = db.begin_read().context("cannot read the checkpoint")?;
     let records = read.open_table(RECORDS).context("cannot read the checkpoint")?;
     thread::scope(|scope| {
@@ -39,13 +39,13 @@ pub fn load(db: &Database) -> Result<Option<(State, u64)>> {
 }
 
 /// Returns the checkpoint's header, or `None` if no checkpoint was ever saved.
-pub fn head(db: &Database) -> Result<Option<kvraft::Head>> {
+pub fn read_header(db: &Database) -> Result<Option<kvraft::Head>> {
     let read = db.begin_read().context("cannot read the checkpoint")?;
     let meta = match read.open_table(META) {
         Err(TableError::TableDoesNotExist(_)) => return Ok(None),
         opened => opened.context("cannot read the checkpoint")?,
     };
-    let head = meta.get(HEAD)?.context("the checkpoint is corrupt: its header is missing")?;
+    let head = meta.get(HEADER_KEY)?.context("the checkpoint is corrupt: its header is missing")?;
     kvraft::Head::decode(head.value()).context("the checkpoint is corrupt: cannot decode its header").map(Some)
 }
 
@@ -59,7 +59,7 @@ fn read_all(records: &ReadOnlyTable<Key, &'static [u8]>, batches: SyncSender<Bat
         read += 1;
         bytes += entry_bytes(piece.value());
         let with_value = |kv, value: &[u8]| KeyValue { value: Bytes::copy_from_slice(value), ..kv };
-        batch.extend(reassembler.join(key.value(), piece.value(), with_value)?);
+        batch.extend(reassembler.push_piece(key.value(), piece.value(), with_value)?);
         if batch.len() == BATCH_RECORDS
             && batches.send(mem::replace(&mut batch, Vec::with_capacity(BATCH_RECORDS))).is_err()
         {

@@ -39,11 +39,11 @@ fn decode(mut encoded: &[u8]) -> Result<(KeyValue, &[u8])> {
     let (mut kv, mut value) = (KeyValue::default(), &[][..]);
     while !encoded.is_empty() {
         match decode_key(&mut encoded)? {
-            (1, WireType::LengthDelimited) => kv.key = Bytes::copy_from_slice(take(&mut encoded)?),
+            (1, WireType::LengthDelimited) => kv.key = Bytes::copy_from_slice(take_length_delimited(&mut encoded)?),
             (2, WireType::Varint) => kv.create_revision = decode_varint(&mut encoded)?.cast_signed(),
             (3, WireType::Varint) => kv.mod_revision = decode_varint(&mut encoded)?.cast_signed(),
             (4, WireType::Varint) => kv.version = decode_varint(&mut encoded)?.cast_signed(),
-            (5, WireType::LengthDelimited) => value = take(&mut encoded)?,
+            (5, WireType::LengthDelimited) => value = take_length_delimited(&mut encoded)?,
             (6, WireType::Varint) => kv.lease = decode_varint(&mut encoded)?.cast_signed(),
             (field, _) => bail!("unknown protobuf field {field}"),
         }
@@ -51,7 +51,7 @@ fn decode(mut encoded: &[u8]) -> Result<(KeyValue, &[u8])> {
     Ok((kv, value))
 }
 
-fn take<'a>(encoded: &mut &'a [u8]) -> Result<&'a [u8]> {
+fn take_length_delimited<'a>(encoded: &mut &'a [u8]) -> Result<&'a [u8]> {
     let length = usize::try_from(decode_varint(encoded)?)?;
     let (taken, rest) = encoded.split_at_checked(length).context("the record is truncated")?;
     *encoded = rest;
@@ -59,7 +59,7 @@ fn take<'a>(encoded: &mut &'a [u8]) -> Result<&'a [u8]> {
 }
 
 /// Splits an encoded record into pieces. The last piece is always shorter than the others.
-pub fn pieces(revision: Revision, encoded: &[u8]) -> impl Iterator<Item = (Key, &[u8])> {
+pub fn split_into_pieces(revision: Revision, encoded: &[u8]) -> impl Iterator<Item = (Key, &[u8])> {
     let (full, last) = encoded.as_chunks::<PIECE_BYTES>();
     let number = (0_u32..).map(move |n| (revision.main, revision.sub, n));
     number.zip(full.iter().map(|piece| &piece[..]).chain([last]))
@@ -74,7 +74,7 @@ pub struct Reassembler {
 
 impl Reassembler {
     /// Takes the next piece and returns the record that it completes. `build` gets the record and its value separately.
-    pub fn join<T>(
+    pub fn push_piece<T>(
         &mut self,
         (main, sub, number): Key,
         piece: &[u8],
@@ -113,15 +113,15 @@ mod tests {
             let kv = KeyValue { key: "k".into(), value, mod_revision: 7, version: 1, ..KeyValue::default() };
             encode(&kv, &mut encoded);
             let mut joined = None;
-            for (key, piece) in pieces(at, &encoded) {
+            for (key, piece) in split_into_pieces(at, &encoded) {
                 assert!(joined.is_none(), "complete before its last piece");
                 joined = reassembler
-                    .join(key, piece, |kv, value| KeyValue { value: Bytes::copy_from_slice(value), ..kv })
+                    .push_piece(key, piece, |kv, value| KeyValue { value: Bytes::copy_from_slice(value), ..kv })
                     .expect("undamaged");
             }
             assert_eq!(joined, Some((at, kv)), "{length}");
         }
-        assert!(reassembler.join((7, 3, 1), &[], |_, _| ()).is_err(), "the first piece is missing");
+        assert!(reassembler.push_piece((7, 3, 1), &[], |_, _| ()).is_err(), "the first piece is missing");
     }
 
     #[test]

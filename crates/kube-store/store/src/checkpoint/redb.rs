@@ -19,12 +19,12 @@ use std::path::{Path, PathBuf};
 use std::time::Instant;
 
 use anyhow::{Context, Result};
-use mvcc::{Record, Revision, Unsaved};
+use mvcc::{Revision, StoredVersion, UnsavedChanges};
 use prost::Message;
 use raftlog::reserve;
 use redb::{Database, Range, ReadableDatabase, ReadableTable, Table, TableDefinition, WriteTransaction};
 
-use super::engine::{Engine, STEP_BYTES};
+use super::engine::{Engine, TRANSACTION_BYTES};
 use super::load;
 use super::record::{self, Key};
 use super::scan::scan;
@@ -33,19 +33,19 @@ use crate::pb::kvraft;
 use crate::state::State;
 
 /// The number of revisions removed per transaction, chosen so that the pages that it reads fit in redb's cache.
-const REMOVED_PER_STEP: usize = 200;
+const REMOVALS_PER_TRANSACTION: usize = 200;
 /// Revisions that are at most this far apart are removed in one range scan.
-const MAX_GAP: i64 = 16;
+const MAX_REVISION_GAP: i64 = 16;
 /// A file is rewritten when it exceeds this percentage of the space its entries need, plus [`ALLOWED_UNUSED_BYTES`].
 pub const MAX_SPACE_PERCENT: u64 = 150;
-const KEPT_SPACE_BYTES: u64 = 16 << 20;
+const ALLOWED_UNUSED_BYTES: u64 = 16 << 20;
 /// redb's overhead per entry: the key and the value's end offset.
 const ENTRY_OVERHEAD_BYTES: usize = size_of::<(i64, i64, u32)>();
 const WRITE_FAILED: &str = "cannot write the checkpoint";
 
 pub(super) const RECORDS: TableDefinition<Key, &[u8]> = TableDefinition::new("records");
 pub(super) const META: TableDefinition<&str, &[u8]> = TableDefinition::new("meta");
-pub(super) const HEAD: &str = "head";
+pub(super) const HEADER_KEY: &str = "head";
 
 pub struct Checkpoint {
     path: PathBuf,
@@ -66,7 +66,7 @@ impl Checkpoint {
     pub fn open(dir: &Path) -> Result<Checkpoint> {
         fs::create_dir_all(dir).with_context(|| format!("cannot create {}", dir.display()))?;
         let path = dir.join("state.redb");
-        let temporary = temporary(&path);
+        let temporary = temporary_path(&path);
         fileutil::remove(&temporary)?;
         let exists = path.try_exists().with_context(|| format!("cannot check whether {} exists", path.display()))?;
         if !exists {
@@ -85,22 +85,22 @@ impl Checkpoint {
     }
 
     #[cfg(test)]
-    pub fn on(backend: impl redb::StorageBackend) -> Result<Checkpoint> {
+    pub fn with_backend(backend: impl redb::StorageBackend) -> Result<Checkpoint> {
         let scanned = scan(&|offset, out| backend.read(offset, out).map_err(std::io::Error::other)).ok();
-        let engine = Engine::on(backend, scanned.is_some())?;
+        let engine = Engine::with_backend(backend, scanned.is_some())?;
         Ok(Checkpoint { path: PathBuf::new(), engine, entry_bytes: 0, peak_bytes: 0, scanned })
     }
 
     /// Copies the live entries to a new file, which replaces the old one. Returns false if the disk has no room.
     fn rewrite(&mut self) -> Result<bool> {
-        if !reserve::has_room(&self.path, self.entry_bytes * MAX_SPACE_PERCENT / 100 + KEPT_SPACE_BYTES) {
+        if !reserve::has_room(&self.path, self.entry_bytes * MAX_SPACE_PERCENT / 100 + ALLOWED_UNUSED_BYTES) {
             return Ok(false);
         }
-        let temporary = temporary(&self.path);
+        let temporary = temporary_path(&self.path);
         fileutil::remove(&temporary)?;
         let copied =
             Engine::open(&temporary, false).and_then(|mut fresh| copy(self.engine.db()?, &mut fresh).map(|()| fresh));
-        if copied.is_err() && !reserve::has_room(&self.path, KEPT_SPACE_BYTES) {
+        if copied.is_err() && !reserve::has_room(&self.path, ALLOWED_UNUSED_BYTES) {
             // A failed engine keeps its file open, so only truncation frees the space.
             let _ = File::create(&temporary);
             return fileutil::remove(&temporary).map(|()| false);
@@ -125,28 +125,28 @@ impl Checkpoint {
     }
 
     /// Returns whether the last checkpoint is a snapshot from the leader, after which the log had to be reset.
-    pub fn is_installed(&self) -> Result<bool> {
-        Ok(load::head(self.engine.db()?)?.is_some_and(|head| head.installed))
+    pub fn is_leader_snapshot(&self) -> Result<bool> {
+        Ok(load::read_header(self.engine.db()?)?.is_some_and(|head| head.installed))
     }
 
     /// Durably applies `changes`. The written revisions must be newer than all that were saved before.
-    pub fn save(&mut self, head: &kvraft::Head, changes: Unsaved) -> Result<()> {
+    pub fn save(&mut self, head: &kvraft::Head, changes: UnsavedChanges) -> Result<()> {
         self.scanned = None;
-        let Unsaved { written, mut removed, .. } = changes;
+        let UnsavedChanges { written, mut removed, .. } = changes;
         removed.sort_unstable();
         let removed_bytes = remove(&mut self.engine, &removed)?;
         let added = append(&mut self.engine, &written)?;
-        finish(&mut self.engine, head)?;
+        commit_header(&mut self.engine, head)?;
         self.entry_bytes = (self.entry_bytes + added).saturating_sub(removed_bytes);
         Ok(())
     }
 
     /// Durably replaces the whole checkpoint.
-    pub fn replace(&mut self, head: &kvraft::Head, records: &[(Revision, Record)]) -> Result<()> {
+    pub fn replace(&mut self, head: &kvraft::Head, records: &[(Revision, StoredVersion)]) -> Result<()> {
         self.scanned = None;
-        self.engine.step(|transaction| Ok(transaction.delete_table(RECORDS)?)).context(WRITE_FAILED)?;
+        self.engine.write_non_durable(|transaction| Ok(transaction.delete_table(RECORDS)?)).context(WRITE_FAILED)?;
         let added = append(&mut self.engine, records)?;
-        finish(&mut self.engine, head)?;
+        commit_header(&mut self.engine, head)?;
         self.entry_bytes = added;
         Ok(())
     }
@@ -158,7 +158,7 @@ impl Checkpoint {
         // A periodic compaction removes up to half of the entries, and new writes soon need that space again.
         let needed = if is_requested { self.entry_bytes } else { self.peak_bytes.min(2 * self.entry_bytes) };
         let before = self.size_on_disk();
-        if before <= needed * MAX_SPACE_PERCENT / 100 + KEPT_SPACE_BYTES {
+        if before <= needed * MAX_SPACE_PERCENT / 100 + ALLOWED_UNUSED_BYTES {
             return Ok(());
         }
         let start = Instant::now();
@@ -174,7 +174,7 @@ impl Checkpoint {
 
     /// Frees redb's cache without writing anything. Returns whether there was one to free.
     pub fn release_memory(&mut self) -> bool {
-        self.engine.suspend()
+        self.engine.close_until_used()
     }
 
     /// Returns the size of the file's allocated blocks, because the file is sparse beyond its used pages.
@@ -183,44 +183,44 @@ impl Checkpoint {
     }
 }
 
-fn finish(engine: &mut Engine, head: &kvraft::Head) -> Result<()> {
-    let last = engine.finish(|transaction| {
+fn commit_header(engine: &mut Engine, head: &kvraft::Head) -> Result<()> {
+    let last = engine.write_durable(|transaction| {
         // Loading requires both tables to exist.
         transaction.open_table(RECORDS)?;
-        transaction.open_table(META)?.insert(HEAD, &head.encode_to_vec()[..])?;
+        transaction.open_table(META)?.insert(HEADER_KEY, &head.encode_to_vec()[..])?;
         Ok(())
     });
     last.context(WRITE_FAILED)
 }
 
 /// Appends records, and returns the total size of their entries.
-fn append(engine: &mut Engine, written: &[(Revision, Record)]) -> Result<u64> {
+fn append(engine: &mut Engine, written: &[(Revision, StoredVersion)]) -> Result<u64> {
     let mut bytes = 0;
     for records in split_into_steps(written) {
-        bytes += engine.step(|transaction| append_all(transaction, records)).context(WRITE_FAILED)?;
+        bytes += engine.write_non_durable(|transaction| append_all(transaction, records)).context(WRITE_FAILED)?;
     }
     Ok(bytes)
 }
 
 /// Splits records into chunks of about [`TRANSACTION_BYTES`].
-fn split_into_steps(written: &[(Revision, Record)]) -> impl Iterator<Item = &[(Revision, Record)]> {
+fn split_into_steps(written: &[(Revision, StoredVersion)]) -> impl Iterator<Item = &[(Revision, StoredVersion)]> {
     let mut bytes = 0;
     written.chunk_by(move |(_, kv), _| {
-        bytes += kv.bytes() + ENTRY_OVERHEAD_BYTES;
-        let more = bytes < STEP_BYTES;
+        bytes += kv.uncompressed_bytes() + ENTRY_OVERHEAD_BYTES;
+        let more = bytes < TRANSACTION_BYTES;
         bytes = if more { bytes } else { 0 };
         more
     })
 }
 
-fn append_all(transaction: &WriteTransaction, written: &[(Revision, Record)]) -> Result<u64> {
+fn append_all(transaction: &WriteTransaction, written: &[(Revision, StoredVersion)]) -> Result<u64> {
     let mut bytes = 0;
     let mut encoded = Vec::new();
     let mut records = transaction.open_table(RECORDS)?;
     let mut end = records.upper_bound_mut(Bound::<Key>::Unbounded)?;
     for (revision, kv) in written {
         record::encode(&kv.load(), &mut encoded);
-        for (key, piece) in record::pieces(*revision, &encoded) {
+        for (key, piece) in record::split_into_pieces(*revision, &encoded) {
             end.insert_before(key, piece).with_context(|| format!("cannot write revision {}", revision.main))?;
             bytes += entry_bytes(piece);
         }
@@ -232,10 +232,10 @@ fn append_all(transaction: &WriteTransaction, written: &[(Revision, Record)]) ->
 /// Removes revisions, which must be sorted, and returns the total size of their entries.
 fn remove(engine: &mut Engine, removed: &[Revision]) -> Result<u64> {
     let mut bytes = 0;
-    for part in removed.chunks(REMOVED_PER_STEP) {
+    for part in removed.chunks(REMOVALS_PER_TRANSACTION) {
         read_ahead(engine.db()?, part).context(WRITE_FAILED)?;
         let step = |transaction: &WriteTransaction| remove_all(&mut transaction.open_table(RECORDS)?, part);
-        bytes += engine.step(step).context(WRITE_FAILED)?;
+        bytes += engine.write_non_durable(step).context(WRITE_FAILED)?;
     }
     Ok(bytes)
 }
@@ -244,8 +244,8 @@ fn remove(engine: &mut Engine, removed: &[Revision]) -> Result<u64> {
 /// evict a dirty page, which would then be written twice.
 fn read_ahead(db: &Database, removed: &[Revision]) -> Result<()> {
     let records = db.begin_read()?.open_table(RECORDS)?;
-    for run in runs(removed) {
-        for entry in records.range(pieces_of(run))? {
+    for run in group_nearby_revisions(removed) {
+        for entry in records.range(key_range_of(run))? {
             entry?;
         }
     }
@@ -254,8 +254,8 @@ fn read_ahead(db: &Database, removed: &[Revision]) -> Result<()> {
 
 fn remove_all(records: &mut Table<Key, &[u8]>, removed: &[Revision]) -> Result<u64> {
     let mut bytes = 0;
-    for run in runs(removed) {
-        records.retain_in(pieces_of(run), |(main, sub, _), piece| {
+    for run in group_nearby_revisions(removed) {
+        records.retain_in(key_range_of(run), |(main, sub, _), piece| {
             let is_removed = run.binary_search(&Revision { main, sub }).is_ok();
             bytes += if is_removed { entry_bytes(piece) } else { 0 };
             !is_removed
@@ -264,12 +264,12 @@ fn remove_all(records: &mut Table<Key, &[u8]>, removed: &[Revision]) -> Result<u
     Ok(bytes)
 }
 
-fn runs(removed: &[Revision]) -> impl Iterator<Item = &[Revision]> {
-    removed.chunk_by(|a, b| b.main - a.main <= MAX_GAP)
+fn group_nearby_revisions(removed: &[Revision]) -> impl Iterator<Item = &[Revision]> {
+    removed.chunk_by(|a, b| b.main - a.main <= MAX_REVISION_GAP)
 }
 
 /// Returns the range of keys from the first to the last revision of `run`.
-fn pieces_of(run: &[Revision]) -> RangeInclusive<Key> {
+fn key_range_of(run: &[Revision]) -> RangeInclusive<Key> {
     let (first, last) = (run[0], run[run.len() - 1]);
     (first.main, first.sub, 0)..=(last.main, last.sub, u32::MAX)
 }
@@ -279,10 +279,10 @@ fn copy(from: &Database, to: &mut Engine) -> Result<()> {
     let records = read.open_table(RECORDS)?;
     let mut entries = records.iter()?.peekable();
     while entries.peek().is_some() {
-        to.step(|transaction| copy_step(&mut entries, transaction))?;
+        to.write_non_durable(|transaction| copy_step(&mut entries, transaction))?;
     }
     let meta = read.open_table(META)?;
-    to.finish(|transaction| {
+    to.write_durable(|transaction| {
         transaction.open_table(RECORDS)?;
         let mut copied = transaction.open_table(META)?;
         for entry in meta.iter()? {
@@ -302,7 +302,7 @@ fn copy_step(entries: &mut Peekable<Range<'_, Key, &'static [u8]>>, to: &WriteTr
         let (key, piece) = entry?;
         end.insert_before(key.value(), piece.value())?;
         bytes += piece.value().len() + ENTRY_OVERHEAD_BYTES;
-        if bytes >= STEP_BYTES {
+        if bytes >= TRANSACTION_BYTES {
             break;
         }
     }
@@ -319,6 +319,6 @@ fn rename_into_place(engine: Engine, temporary: &Path, path: &Path) -> Result<En
     Ok(engine)
 }
 
-fn temporary(path: &Path) -> PathBuf {
+fn temporary_path(path: &Path) -> PathBuf {
     path.with_extension("redb.new")
 }

@@ -6,27 +6,27 @@ use std::sync::mpsc::sync_channel;
 use std::thread;
 
 use anyhow::{Context, Result, ensure};
-use mvcc::{Compressor, Record, Revision};
+use mvcc::{Compressor, Revision, StoredVersion};
 use prost::Message;
 use redb::{TableHandle, Value};
 use redbscan::{ReadAt, Table};
 
 use super::record::{Key, PIECE_BYTES, Reassembler};
-use super::redb::{HEAD, META, RECORDS, entry_bytes};
+use super::redb::{HEADER_KEY, META, RECORDS, entry_bytes};
 use crate::pb::kvraft;
 use crate::state::State;
 
 /// The number of B-tree leaves that a worker reads at a time. It is small in tests, so that records cross batches.
-const PART_LEAVES: usize = if cfg!(test) { 5 } else { 512 };
+const LEAVES_PER_PART: usize = if cfg!(test) { 5 } else { 512 };
 /// How many finished parts each worker may queue for the indexing thread.
-const PARTS_AHEAD: usize = 8;
+const MAX_QUEUED_PARTS: usize = 8;
 /// More worker threads than this would be idle, because the single indexing thread is the bottleneck.
 const MAX_WORKERS: usize = 6;
 
 /// The records whose first piece is in a range of leaves.
 #[derive(Default)]
-struct Part {
-    records: Vec<(Revision, Record)>,
+struct RecordBatch {
+    records: Vec<(Revision, StoredVersion)>,
     entries: u64,
     entry_bytes: u64,
 }
@@ -37,17 +37,17 @@ pub fn scan(read: &ReadAt<'_>) -> Result<(State, u64)> {
     let (meta, records) = tables.get(META.name()).zip(tables.get(RECORDS.name())).context("a table is missing")?;
     ensure!(tables.len() == 2, "there is an unknown table");
     let mut head = None;
-    meta.visit(0..meta.leaf_count(), &mut |key, value| {
-        if key == HEAD.as_bytes() {
+    meta.visit_leaves(0..meta.leaf_count(), &mut |key, value| {
+        if key == HEADER_KEY.as_bytes() {
             head = Some(kvraft::Head::decode(value));
         }
     })?;
     let head = head.context("the header is missing")??;
-    let parts = records.leaf_count().div_ceil(PART_LEAVES);
+    let parts = records.leaf_count().div_ceil(LEAVES_PER_PART);
     let workers = thread::available_parallelism().map_or(1, NonZeroUsize::get).min(MAX_WORKERS).min(parts);
     thread::scope(|scope| {
         let queues = Vec::from_iter((0..workers).map(|first| {
-            let (finished, queue) = sync_channel(PARTS_AHEAD);
+            let (finished, queue) = sync_channel(MAX_QUEUED_PARTS);
             scope.spawn(move || {
                 let mut compressor = Compressor::default();
                 for number in (first..parts).step_by(workers) {
@@ -67,18 +67,18 @@ pub fn scan(read: &ReadAt<'_>) -> Result<(State, u64)> {
         });
         let state = State::from_records(head, in_order.flatten())?;
         outcome?;
-        ensure!(entries == records.entries(), "records are missing");
+        ensure!(entries == records.entry_count(), "records are missing");
         Ok((state, bytes))
     })
 }
 
-fn read_part(table: &Table<'_>, number: usize, compressor: &mut Compressor) -> Result<Part> {
-    let (mut part, mut reassembler, mut outcome) = (Part::default(), Reassembler::default(), Ok(()));
-    let own = number * PART_LEAVES..table.leaf_count().min((number + 1) * PART_LEAVES);
+fn read_part(table: &Table<'_>, number: usize, compressor: &mut Compressor) -> Result<RecordBatch> {
+    let (mut part, mut reassembler, mut outcome) = (RecordBatch::default(), Reassembler::default(), Ok(()));
+    let own = number * LEAVES_PER_PART..table.leaf_count().min((number + 1) * LEAVES_PER_PART);
     let following = (own.end..table.leaf_count()).map(|leaf| (leaf..leaf + 1, false));
     let mut in_record = false;
     for (leaves, is_own) in std::iter::once((own, true)).chain(following) {
-        table.visit(leaves, &mut |key, piece| {
+        table.visit_leaves(leaves, &mut |key, piece| {
             let key = <Key as Value>::from_bytes(key);
             if !(in_record || (is_own && key.2 == 0)) {
                 return;
@@ -86,7 +86,7 @@ fn read_part(table: &Table<'_>, number: usize, compressor: &mut Compressor) -> R
             in_record = piece.len() >= PIECE_BYTES;
             part.entries += 1;
             part.entry_bytes += entry_bytes(piece);
-            match reassembler.join(key, piece, |kv, value| compressor.record(kv, value)) {
+            match reassembler.push_piece(key, piece, |kv, value| compressor.compress_record(kv, value)) {
                 Ok(record) => part.records.extend(record),
                 Err(error) => outcome = Err(error),
             }

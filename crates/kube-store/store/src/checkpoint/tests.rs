@@ -166,11 +166,11 @@ fn change(state: &mut State, round: u8) {
 
 fn save(checkpoint: &mut Checkpoint, state: &mut State) -> anyhow::Result<()> {
     let changes = state.kv.take_unsaved();
-    checkpoint.save(&state.head(), changes)
+    checkpoint.save(&state.checkpoint_header(), changes)
 }
 
 fn assert_same(found: &State, expected: &State) {
-    assert_eq!(found.head(), expected.head());
+    assert_eq!(found.checkpoint_header(), expected.checkpoint_header());
     assert_eq!(found.kv.records(), expected.kv.records());
 }
 
@@ -180,7 +180,7 @@ fn save_until_power_loss(before: &[u8], rounds: u8, steps: usize) -> (Disk, bool
     let disk = Disk::holding(before.to_vec());
     let mut state = saved_state(rounds);
     disk.with(|p| p.left = Some(steps));
-    let saved = Checkpoint::on(disk.clone()).and_then(|mut checkpoint| {
+    let saved = Checkpoint::with_backend(disk.clone()).and_then(|mut checkpoint| {
         change(&mut state, rounds);
         save(&mut checkpoint, &mut state)
     });
@@ -202,7 +202,7 @@ fn saved_state(rounds: u8) -> State {
 #[test]
 fn a_crash_between_any_two_steps_leaves_a_whole_checkpoint() {
     let created = Disk::default();
-    let _open = Checkpoint::on(created.clone()).expect("opens");
+    let _open = Checkpoint::with_backend(created.clone()).expect("opens");
     let mut before = created.with(|p| p.synced.clone());
     let (mut kept, mut renewed) = (0, 0);
     for rounds in 0..3 {
@@ -214,7 +214,7 @@ fn a_crash_between_any_two_steps_leaves_a_whole_checkpoint() {
                 // The probability that an unsynced sector reaches the disk.
                 let odds = [0.0, 1.0, 0.5, 0.5, 0.1, 0.9][usize::try_from(seed).expect("small")];
                 let left = disk.with(|p| p.after_power_loss(|| rng.random_bool(odds)));
-                let found = Checkpoint::on(Disk::holding(left)).and_then(|mut c| c.load());
+                let found = Checkpoint::with_backend(Disk::holding(left)).and_then(|mut c| c.load());
                 let found = found.unwrap_or_else(|e| panic!("round {rounds}, {steps} steps, seed {seed}: {e:#}"));
                 match found {
                     None => assert!(rounds == 0 && !saved, "{steps} steps, seed {seed}: nothing is left"),
@@ -254,28 +254,28 @@ fn a_checkpoint_follows_its_state_and_can_be_replaced() {
     }
     let other = saved_state(2);
     let mut checkpoint = Checkpoint::open(dir.path()).expect("opens");
-    checkpoint.replace(&other.head(), &other.kv.snapshot()).expect("replaced");
+    checkpoint.replace(&other.checkpoint_header(), &other.kv.snapshot()).expect("replaced");
     assert_same(&checkpoint.load().expect("undamaged").expect("there"), &other);
-    let late = mvcc::Unsaved { written: other.kv.snapshot(), ..mvcc::Unsaved::default() };
-    assert!(checkpoint.save(&other.head(), late).is_err(), "what is saved must be newer");
+    let late = mvcc::UnsavedChanges { written: other.kv.snapshot(), ..mvcc::UnsavedChanges::default() };
+    assert!(checkpoint.save(&other.checkpoint_header(), late).is_err(), "what is saved must be newer");
 }
 
 /// When redb is closed, it makes everything that was committed durable.
 #[test]
 fn a_save_that_fails_halfway_leaves_the_last_checkpoint() {
     let disk = Disk::default();
-    let mut checkpoint = Checkpoint::on(disk.clone()).expect("opens");
+    let mut checkpoint = Checkpoint::with_backend(disk.clone()).expect("opens");
     let mut state = saved_state(3);
-    checkpoint.replace(&state.head(), &state.kv.snapshot()).expect("saved");
+    checkpoint.replace(&state.checkpoint_header(), &state.kv.snapshot()).expect("saved");
     let before = saved_state(3);
     change(&mut state, 3);
     let mut changes = state.kv.take_unsaved();
     assert!(!changes.removed.is_empty(), "the first steps would change nothing");
     changes.written.reverse();
-    assert!(checkpoint.save(&state.head(), changes).is_err(), "revisions out of order cannot be appended");
+    assert!(checkpoint.save(&state.checkpoint_header(), changes).is_err(), "revisions out of order cannot be appended");
     drop(checkpoint);
     let file = disk.with(|p| p.seen.clone());
-    let left = Checkpoint::on(Disk::holding(file)).expect("opens").load().expect("undamaged");
+    let left = Checkpoint::with_backend(Disk::holding(file)).expect("opens").load().expect("undamaged");
     assert_same(&left.expect("there"), &before);
 }
 
@@ -347,13 +347,13 @@ fn releasing_memory_writes_nothing_and_loses_nothing() {
         assert!(checkpoint.release_memory() && !checkpoint.release_memory());
         assert!(file() == before, "round {round}: the file changed");
         if round % 2 == 1 {
-            assert!(!checkpoint.is_installed().expect("reopens"));
+            assert!(!checkpoint.is_leader_snapshot().expect("reopens"));
             assert!(checkpoint.release_memory());
         }
         // Check the state that a restart would find, with the scan and with redb's full check.
         let disk = Disk::holding(file());
         assert_same(&scan(&|offset, out| disk.read(offset, out).map_err(io::Error::other)).expect("intact").0, &state);
-        let engine = Engine::on(disk, false).expect("opens");
+        let engine = Engine::with_backend(disk, false).expect("opens");
         assert_same(&super::load::load(engine.db().expect("open")).expect("intact").expect("saved").0, &state);
     }
     drop(checkpoint);
@@ -393,7 +393,7 @@ fn a_large_checkpoint_is_written_once() {
     const KEYS: usize = 4_000;
     const VALUE_BYTES: usize = 2 << 10;
     let disk = Disk::default();
-    let mut checkpoint = Checkpoint::on(disk.clone()).expect("opens");
+    let mut checkpoint = Checkpoint::with_backend(disk.clone()).expect("opens");
     let mut state = State::default();
     let mut saved = |state: &mut State| {
         let before = disk.with(|p| p.written_bytes);
@@ -418,9 +418,9 @@ fn a_large_checkpoint_is_written_once() {
 #[test]
 fn damage_is_refused() {
     let disk = Disk::default();
-    let mut checkpoint = Checkpoint::on(disk.clone()).expect("opens");
+    let mut checkpoint = Checkpoint::with_backend(disk.clone()).expect("opens");
     let mut state = saved_state(3);
-    checkpoint.replace(&state.head(), &state.kv.snapshot()).expect("saved");
+    checkpoint.replace(&state.checkpoint_header(), &state.kv.snapshot()).expect("saved");
     let value = 40_000;
     put(&mut state, "more", vec![7; value]);
     save(&mut checkpoint, &mut state).expect("saved");
@@ -430,7 +430,7 @@ fn damage_is_refused() {
     for at in (0..SECTOR_BYTES).chain((SECTOR_BYTES..file.len()).step_by(97)) {
         let mut damaged = file.clone();
         damaged[at] ^= 0x10;
-        match Checkpoint::on(Disk::holding(damaged)).and_then(|mut c| c.load()) {
+        match Checkpoint::with_backend(Disk::holding(damaged)).and_then(|mut c| c.load()) {
             Ok(found) => assert_same(&found.unwrap_or_else(|| panic!("byte {at} hid the checkpoint")), &state),
             Err(_) => refused += 1,
         }
@@ -441,9 +441,9 @@ fn damage_is_refused() {
 /// Returns a state with a few MB of objects of many sizes, and its file as `kill -9` leaves it.
 fn killed(seed: u64) -> (State, Vec<u8>) {
     let (disk, mut state, mut rng) = (Disk::default(), State::default(), StdRng::seed_from_u64(seed));
-    let mut checkpoint = Checkpoint::on(disk.clone()).expect("opens");
+    let mut checkpoint = Checkpoint::with_backend(disk.clone()).expect("opens");
     // The leases make the header larger than a page.
-    (1..2000).for_each(|id| state.kv.grant(id, 60).expect("a new lease"));
+    (1..2000).for_each(|id| state.kv.grant_lease(id, 60).expect("a new lease"));
     for round in 0..3 {
         for n in 0..150 {
             let words = rng.random_range(0..[20, 300, 3000, 20_000][n % 4]);
@@ -463,7 +463,7 @@ fn a_scan_finds_what_redb_finds() {
         let (state, file) = killed(seed);
         let disk = Disk::holding(file);
         let (scanned, bytes) = scan(&|offset, out| disk.read(offset, out).map_err(io::Error::other)).expect("intact");
-        let engine = Engine::on(disk, false).expect("opens");
+        let engine = Engine::with_backend(disk, false).expect("opens");
         let (loaded, expected_bytes) = super::load::load(engine.db().expect("open")).expect("intact").expect("saved");
         assert_same(&scanned, &state);
         assert_same(&loaded, &state);
@@ -478,7 +478,7 @@ fn a_restart_after_a_kill_needs_no_redb_repair() {
         let disk = Disk::holding(file);
         let (_, held) = scan(&|offset, out| disk.read(offset, out).map_err(io::Error::other)).expect("intact");
         let scanned = disk.with(|p| std::mem::take(&mut p.read_bytes));
-        let mut checkpoint = Checkpoint::on(disk.clone()).expect("opens");
+        let mut checkpoint = Checkpoint::with_backend(disk.clone()).expect("opens");
         assert_same(&checkpoint.load().expect("intact").expect("saved"), &state);
         let extra = disk.with(|p| p.read_bytes) - scanned;
         assert!(extra < position(held) / 4, "round {round}: redb read {extra} of {held} bytes");
@@ -495,9 +495,9 @@ fn a_restart_after_a_kill_needs_no_redb_repair() {
 fn the_checkpoint_of_a_killed_earlier_release_opens() {
     let (state, file) = killed(8);
     let disk = Disk::holding(file);
-    let engine = Engine::on(disk.clone(), false).expect("opens");
+    let engine = Engine::with_backend(disk.clone(), false).expect("opens");
     engine.db().expect("open").begin_write().expect("writable").commit().expect("committed");
     let left = Disk::holding(disk.with(|p| p.seen.clone()));
     assert!(scan(&|offset, out| left.read(offset, out).map_err(io::Error::other)).is_err());
-    assert_same(&Checkpoint::on(left).expect("opens").load().expect("intact").expect("saved"), &state);
+    assert_same(&Checkpoint::with_backend(left).expect("opens").load().expect("intact").expect("saved"), &state);
 }

@@ -2,7 +2,7 @@
 
 use anyhow::{Context, Result, ensure};
 
-use super::{parse_url, split};
+use super::{parse_url, split_commas};
 
 /// In the flag, a member with several URLs appears once per URL. Without the flag, this member is the only one.
 pub fn initial(name: &str, text: &str, own_urls: &[String]) -> Result<Vec<(String, Vec<String>)>> {
@@ -10,7 +10,7 @@ pub fn initial(name: &str, text: &str, own_urls: &[String]) -> Result<Vec<(Strin
         return Ok(vec![(name.to_owned(), own_urls.to_vec())]);
     }
     let mut members: Vec<(String, Vec<String>)> = Vec::new();
-    for part in split(text) {
+    for part in split_commas(text) {
         let (name, url) =
             part.split_once('=').with_context(|| format!("--initial-cluster: {part} must have the form name=url"))?;
         parse_url("initial-cluster", url)?;

@@ -18,10 +18,10 @@ pub fn with_environment(
     line: impl IntoIterator<Item = OsString>,
     variable: impl Fn(&str) -> Option<OsString>,
 ) -> (Vec<OsString>, Vec<String>) {
-    let mut line = unsupported::strip(line.into_iter().collect());
+    let mut line = unsupported::strip_ignorable_flags(line.into_iter().collect());
     let mut used = Vec::new();
     let command = Flags::command();
-    let known = || command.get_arguments().flat_map(names);
+    let known = || command.get_arguments().flat_map(flag_names);
     line.retain(|word| !command.get_arguments().any(|argument| clears_flag(word, argument)));
     for word in &mut line {
         if known().any(|flag| sets_flag(word, "-", flag)) {
@@ -29,7 +29,7 @@ pub fn with_environment(
         }
     }
     for flag in known().filter(|flag| !COMMAND_LINE_ONLY.contains(flag)) {
-        let name = unsupported::variable_of(flag);
+        let name = unsupported::env_variable_name(flag);
         let given = line.iter().any(|word| sets_flag(word, "--", flag));
         let Some(value) = variable(&name).filter(|value| !given && !value.is_empty()) else { continue };
         let mut word = OsString::from(format!("--{flag}="));
@@ -43,16 +43,16 @@ pub fn with_environment(
 
 /// Returns the `ETCD_` variables that match no flag of etcd or kube-store. They are not an error, because Kubernetes
 /// sets such variables for Services in every container.
-pub fn unrecognized(variables: impl Iterator<Item = String>) -> Vec<String> {
+pub fn unrecognized_variables(variables: impl Iterator<Item = String>) -> Vec<String> {
     let command = Flags::command();
-    let known: Vec<String> = command.get_arguments().flat_map(names).map(unsupported::variable_of).collect();
+    let known: Vec<String> = command.get_arguments().flat_map(flag_names).map(unsupported::env_variable_name).collect();
     let mut unknown: Vec<String> = variables.filter(|name| name.starts_with(PREFIX)).collect();
-    unknown.retain(|name| !known.contains(name) && !unsupported::is_variable(name));
+    unknown.retain(|name| !known.contains(name) && !unsupported::is_unsupported_variable(name));
     unknown.sort();
     unknown
 }
 
-pub(super) fn names(argument: &Arg) -> Vec<&str> {
+pub(super) fn flag_names(argument: &Arg) -> Vec<&str> {
     argument.get_long().into_iter().chain(argument.get_all_aliases().into_iter().flatten()).collect()
 }
 
@@ -60,7 +60,7 @@ pub(super) fn names(argument: &Arg) -> Vec<&str> {
 fn clears_flag(word: &OsStr, argument: &Arg) -> bool {
     let flag = word.to_str().and_then(|word| word.strip_suffix('=')).map(|flag| flag.trim_start_matches('-'));
     let has_value = argument.get_action().takes_values() && argument.get_default_values().is_empty();
-    has_value && flag.is_some_and(|flag| names(argument).contains(&flag))
+    has_value && flag.is_some_and(|flag| flag_names(argument).contains(&flag))
 }
 
 fn sets_flag(word: &OsStr, dashes: &str, flag: &str) -> bool {
@@ -103,6 +103,6 @@ mod tests {
     #[test]
     fn variables_unknown_to_etcd_are_reported() {
         let variables = ["PATH", "ETCD_NAME", "ETCD_PROXY", "ETCD_SERVICE_HOST", "ETCD_NMAE"].map(str::to_owned);
-        assert_eq!(unrecognized(variables.into_iter()), ["ETCD_NMAE", "ETCD_SERVICE_HOST"]);
+        assert_eq!(unrecognized_variables(variables.into_iter()), ["ETCD_NMAE", "ETCD_SERVICE_HOST"]);
     }
 }

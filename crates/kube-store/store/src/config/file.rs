@@ -9,11 +9,11 @@ use clap::{Arg, CommandFactory as _};
 use serde::{Deserialize, Deserializer};
 use serde_json::Value;
 
-use super::environment::names;
+use super::environment::flag_names;
 use super::{Flags, Settings, unsupported};
 
 const CLIENTS: &str = "client-transport-security";
-const PEERS: &str = "peer-transport-security";
+const PEER_TLS_SECTION: &str = "peer-transport-security";
 /// Keys for which an empty string selects the default value.
 const DEFAULT_IF_EMPTY: &[&str] = &["auth-token", "initial-cluster-state", "metrics"];
 
@@ -30,7 +30,7 @@ pub fn read(path: &Path) -> Result<Settings> {
         settings.client_cert_auth = tls.client_cert_auth.unwrap_or_default();
     }
     if let Some(tls) = settings.peer_transport_security.take() {
-        let tls = tls.check(PEERS)?;
+        let tls = tls.check(PEER_TLS_SECTION)?;
         settings.peer_cert_file = tls.cert_file;
         settings.peer_key_file = tls.key_file;
         settings.peer_trusted_ca_file = tls.trusted_ca_file;
@@ -68,9 +68,9 @@ fn without_unset_keys(text: &str) -> String {
 }
 
 fn is_ignorable<'a>(mut arguments: impl Iterator<Item = &'a Arg>, key: &str, value: &Value) -> bool {
-    let argument = arguments.find(|argument| names(argument).contains(&key));
+    let argument = arguments.find(|argument| flag_names(argument).contains(&key));
     match value {
-        Value::Null => argument.is_some() || [CLIENTS, PEERS].contains(&key) || unsupported::is_known(key),
+        Value::Null => argument.is_some() || [CLIENTS, PEER_TLS_SECTION].contains(&key) || unsupported::is_known(key),
         Value::String(value) => {
             let has_default =
                 |argument: &Arg| !argument.get_default_values().is_empty() && !DEFAULT_IF_EMPTY.contains(&key);
@@ -83,7 +83,7 @@ fn is_ignorable<'a>(mut arguments: impl Iterator<Item = &'a Arg>, key: &str, val
 }
 
 /// Deserializes a list, or a comma-separated string.
-pub fn list<'de, D: Deserializer<'de>>(from: D) -> Result<String, D::Error> {
+pub fn deserialize_list<'de, D: Deserializer<'de>>(from: D) -> Result<String, D::Error> {
     #[derive(Deserialize)]
     #[serde(untagged)]
     enum List {
@@ -96,7 +96,7 @@ pub fn list<'de, D: Deserializer<'de>>(from: D) -> Result<String, D::Error> {
     })
 }
 
-pub fn duration<'de, D: Deserializer<'de>>(from: D) -> Result<String, D::Error> {
+pub fn deserialize_duration<'de, D: Deserializer<'de>>(from: D) -> Result<String, D::Error> {
     #[derive(Deserialize)]
     #[serde(untagged)]
     enum Duration {

@@ -6,11 +6,11 @@ use anyhow::{Context, Result, bail, ensure};
 use daemon::tls_policy::{self, Policy};
 use serde::Deserialize;
 
-use super::{Settings, split};
+use super::{Settings, split_commas};
 
 #[derive(Debug, Clone, Deserialize)]
 #[serde(rename_all = "kebab-case", deny_unknown_fields)]
-pub(crate) struct FileTls {
+pub(crate) struct TlsSection {
     pub cert_file: Option<PathBuf>,
     pub key_file: Option<PathBuf>,
     pub trusted_ca_file: Option<PathBuf>,
@@ -22,12 +22,12 @@ pub(crate) struct FileTls {
     pub skip_client_san_verification: Option<bool>,
 }
 
-impl FileTls {
+impl TlsSection {
     /// Rejects `auto-tls`, and treats empty values as unset.
-    pub fn check(self, section: &str) -> Result<FileTls> {
+    pub fn check(self, section: &str) -> Result<TlsSection> {
         ensure!(self.auto_tls != Some(true), "{section}: auto-tls is not supported; set cert-file and key-file");
         let set = |file: Option<PathBuf>| file.filter(|file| !file.as_os_str().is_empty());
-        Ok(FileTls {
+        Ok(TlsSection {
             cert_file: set(self.cert_file),
             key_file: set(self.key_file),
             trusted_ca_file: set(self.trusted_ca_file),
@@ -91,7 +91,7 @@ pub(crate) fn for_peer_port(settings: &Settings) -> Result<Option<Tls>> {
 
 pub(crate) fn policy(settings: &Settings) -> Result<Policy> {
     let (min, max, suites) = (&settings.tls_min_version, &settings.tls_max_version, &settings.cipher_suites);
-    Policy::new(min, max, split(suites)).with_context(|| match Policy::new(min, max, []) {
+    Policy::new(min, max, split_commas(suites)).with_context(|| match Policy::new(min, max, []) {
         Ok(_) => format!("--cipher-suites={suites}"),
         Err(tls_policy::Error::Version(invalid)) if invalid == *max => format!("--tls-max-version={max}"),
         Err(_) => format!("--tls-min-version={min}"),

@@ -7,57 +7,57 @@ use daemon::telemetry::Output;
 use gosyntax::{FALSE as NO, TRUE as YES};
 
 use super::environment::PREFIX;
-use super::{Settings, split};
+use super::{Settings, split_commas};
 
 const LOGGERS: [&str; 2] = ["zap", "capnslog"];
 const EMPTY_ONLY: &[&str] = &[""];
-const ANY: &[&str] = &[];
+const ANY_VALUE: &[&str] = &[];
 /// Each unsupported flag, with the values that are accepted and ignored. An empty list accepts any value.
 const UNSUPPORTED: [(&str, &[&str]); 44] = [
     ("auto-tls", NO),
-    ("backend-batch-interval", ANY),
-    ("backend-batch-limit", ANY),
+    ("backend-batch-interval", ANY_VALUE),
+    ("backend-batch-limit", ANY_VALUE),
     ("client-cert-allowed-hostname", EMPTY_ONLY),
     ("cors", &["", "*"]),
     ("discovery", EMPTY_ONLY),
-    ("discovery-fallback", ANY),
+    ("discovery-fallback", ANY_VALUE),
     ("discovery-proxy", EMPTY_ONLY),
     ("discovery-srv", EMPTY_ONLY),
     ("discovery-srv-name", EMPTY_ONLY),
     ("enable-grpc-gateway", NO),
     ("enable-log-rotation", NO),
-    ("experimental-backend-bbolt-freelist-type", ANY),
+    ("experimental-backend-bbolt-freelist-type", ANY_VALUE),
     ("experimental-bootstrap-defrag-threshold-megabytes", &["0"]),
-    ("experimental-compaction-batch-limit", ANY),
+    ("experimental-compaction-batch-limit", ANY_VALUE),
     ("experimental-corrupt-check-time", &["0", "0s"]),
-    ("experimental-downgrade-check-time", ANY),
+    ("experimental-downgrade-check-time", ANY_VALUE),
     ("experimental-enable-distributed-tracing", NO),
     ("experimental-enable-lease-checkpoint", NO),
     ("experimental-enable-v2v3", EMPTY_ONLY),
     ("experimental-memory-mlock", NO),
-    ("experimental-txn-mode-write-with-shared-buffer", ANY),
-    ("experimental-warning-apply-duration", ANY),
-    ("experimental-warning-unary-request-duration", ANY),
+    ("experimental-txn-mode-write-with-shared-buffer", ANY_VALUE),
+    ("experimental-warning-apply-duration", ANY_VALUE),
+    ("experimental-warning-unary-request-duration", ANY_VALUE),
     ("grpc-keepalive-min-time", &["5s", "5000000000"]),
     ("host-whitelist", &["", "*"]),
     ("initial-election-tick-advance", YES),
     ("log-package-levels", EMPTY_ONLY),
-    ("log-rotation-config-json", ANY),
+    ("log-rotation-config-json", ANY_VALUE),
     ("metrics", &["basic"]),
     ("peer-auto-tls", NO),
     ("peer-cert-allowed-hostname", EMPTY_ONLY),
     ("proxy", &["off", "false"]),
-    ("proxy-dial-timeout", ANY),
-    ("proxy-failure-wait", ANY),
-    ("proxy-read-timeout", ANY),
-    ("proxy-refresh-interval", ANY),
-    ("proxy-write-timeout", ANY),
-    ("self-signed-cert-validity", ANY),
+    ("proxy-dial-timeout", ANY_VALUE),
+    ("proxy-failure-wait", ANY_VALUE),
+    ("proxy-read-timeout", ANY_VALUE),
+    ("proxy-refresh-interval", ANY_VALUE),
+    ("proxy-write-timeout", ANY_VALUE),
+    ("self-signed-cert-validity", ANY_VALUE),
     ("socket-reuse-address", NO),
     ("socket-reuse-port", NO),
     ("unsafe-no-fsync", NO),
-    ("v2-deprecation", ANY),
-    ("warning-unary-request-duration", ANY),
+    ("v2-deprecation", ANY_VALUE),
+    ("warning-unary-request-duration", ANY_VALUE),
 ];
 pub(super) fn is_known(name: &str) -> bool {
     UNSUPPORTED.iter().any(|(flag, _)| *flag == name)
@@ -69,7 +69,7 @@ pub(super) fn is_ignorable(name: &str, value: &str) -> bool {
 }
 
 /// Removes the unsupported flags that have an accepted value from a command line.
-pub(super) fn strip(line: Vec<OsString>) -> Vec<OsString> {
+pub(super) fn strip_ignorable_flags(line: Vec<OsString>) -> Vec<OsString> {
     let mut kept = Vec::with_capacity(line.len());
     let mut words = line.into_iter().peekable();
     while let Some(word) = words.next() {
@@ -94,7 +94,7 @@ pub(super) fn strip(line: Vec<OsString>) -> Vec<OsString> {
 /// which cluster the member joins.
 pub fn check_environment(variable: impl Fn(&str) -> Option<OsString>) -> Result<()> {
     for (flag, _) in UNSUPPORTED {
-        let name = variable_of(flag);
+        let name = env_variable_name(flag);
         let value = variable(&name).unwrap_or_default();
         let value = value.to_string_lossy();
         ensure!(
@@ -105,11 +105,11 @@ pub fn check_environment(variable: impl Fn(&str) -> Option<OsString>) -> Result<
     Ok(())
 }
 
-pub(super) fn is_variable(name: &str) -> bool {
-    UNSUPPORTED.iter().any(|(flag, _)| variable_of(flag) == name)
+pub(super) fn is_unsupported_variable(name: &str) -> bool {
+    UNSUPPORTED.iter().any(|(flag, _)| env_variable_name(flag) == name)
 }
 
-pub(super) fn variable_of(flag: &str) -> String {
+pub(super) fn env_variable_name(flag: &str) -> String {
     format!("{PREFIX}{}", flag.to_uppercase().replace('-', "_"))
 }
 
@@ -124,7 +124,7 @@ impl Settings {
 
     pub(super) fn log_output(&self) -> Result<Output> {
         let (mut stdout, mut stderr) = (false, false);
-        for output in split(&self.log_outputs) {
+        for output in split_commas(&self.log_outputs) {
             match output {
                 "stdout" | "/dev/stdout" => stdout = true,
                 "stderr" | "/dev/stderr" | "default" => stderr = true,
@@ -147,7 +147,7 @@ mod tests {
     use clap::{CommandFactory as _, Parser as _};
 
     use super::*;
-    use crate::config::environment::names;
+    use crate::config::environment::flag_names;
     use crate::config::{Config, Flags, with_environment};
 
     fn said(flags: &[&str]) -> Result<Config, String> {
@@ -213,7 +213,7 @@ mod tests {
     fn no_unsupported_flag_is_also_implemented() {
         let command = Flags::command();
         for (flag, _) in UNSUPPORTED {
-            assert!(command.get_arguments().all(|known| !names(known).contains(&flag)), "{flag}");
+            assert!(command.get_arguments().all(|known| !flag_names(known).contains(&flag)), "{flag}");
         }
     }
 

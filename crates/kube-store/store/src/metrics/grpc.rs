@@ -94,7 +94,7 @@ struct HandledLabels {
 /// The labels of `etcd_server_client_requests`: the client's API version, and whether the call is a stream.
 type ClientLabels = [(&'static str, String); 2];
 
-fn client(version: &str, kind: &str) -> ClientLabels {
+fn client_labels(version: &str, kind: &str) -> ClientLabels {
     [("client_api_version", version.to_owned()), ("type", kind.to_owned())]
 }
 
@@ -122,7 +122,7 @@ pub struct Call {
 
 impl Call {
     /// Records the status of the response. An error has its status in the headers.
-    pub fn answered(mut self, headers: &HeaderMap) {
+    pub fn record_response(mut self, headers: &HeaderMap) {
         self.code = headers.get(Status::GRPC_STATUS).map_or(Code::Ok, |code| Code::from_bytes(code.as_bytes()));
     }
 }
@@ -144,11 +144,11 @@ impl Drop for Call {
 pub struct GrpcMetrics {
     /// The counters of each method, by request path.
     by_path: HashMap<String, Arc<MethodCounters>>,
-    families: Families,
+    families: MetricFamilies,
 }
 
 #[derive(Debug, Default, Clone)]
-struct Families {
+struct MetricFamilies {
     started: Family<Method, Counter>,
     received: Family<Method, Counter>,
     sent: Family<Method, Counter>,
@@ -158,7 +158,7 @@ struct Families {
 
 impl Default for GrpcMetrics {
     fn default() -> GrpcMetrics {
-        let mut calls = GrpcMetrics { by_path: HashMap::default(), families: Families::default() };
+        let mut calls = GrpcMetrics { by_path: HashMap::default(), families: MetricFamilies::default() };
         for (grpc_service, methods) in METHODS {
             for grpc_method in methods {
                 let counters = calls.counters(&Method::new(grpc_service, grpc_method));
@@ -172,12 +172,12 @@ impl Default for GrpcMetrics {
 impl GrpcMetrics {
     fn counters(&self, method: &Method) -> MethodCounters {
         let kind = if method.grpc_type == "unary" { "unary" } else { "stream" };
-        let Families { started, received, sent, clients, handled } = &self.families;
+        let MetricFamilies { started, received, sent, clients, handled } = &self.families;
         let received = received.get_or_create_owned(method);
         MethodCounters {
             started: started.get_or_create_owned(method),
             received: (method.grpc_type != "bidi_stream").then_some(received),
-            unversioned: clients.get_or_create_owned(&client(UNKNOWN, kind)),
+            unversioned: clients.get_or_create_owned(&client_labels(UNKNOWN, kind)),
             kind,
             sent: sent.get_or_create_owned(method),
             handled_ok: handled.get_or_create_owned(&method.with_code(Code::Ok)),
@@ -187,7 +187,7 @@ impl GrpcMetrics {
     }
 
     pub fn register(&self, registry: &mut Registry) {
-        let Families { started, received, sent, clients, handled } = self.families.clone();
+        let MetricFamilies { started, received, sent, clients, handled } = self.families.clone();
         registry.register("grpc_server_started", "Total number of RPCs started on the server", started);
         let help = "Total number of RPCs completed on the server, regardless of success or failure";
         registry.register("grpc_server_handled", help, handled);
@@ -198,12 +198,12 @@ impl GrpcMetrics {
         registry.register("etcd_server_client_requests", help, clients);
     }
 
-    pub fn begin(&self, path: &str, headers: &HeaderMap) -> Option<Call> {
+    pub fn begin_call(&self, path: &str, headers: &HeaderMap) -> Option<Call> {
         let counters = self.by_path.get(path)?.clone();
         counters.started.inc();
         counters.received.iter().for_each(|received| _ = received.inc());
-        match headers.get("client-api-version").and_then(version) {
-            Some(version) => _ = self.families.clients.get_or_create(&client(version, counters.kind)).inc(),
+        match headers.get("client-api-version").and_then(client_version) {
+            Some(version) => _ = self.families.clients.get_or_create(&client_labels(version, counters.kind)).inc(),
             None => _ = counters.unversioned.inc(),
         }
         Some(Call { counters, code: Code::Cancelled })
@@ -216,7 +216,7 @@ impl GrpcMetrics {
 }
 
 /// Returns the client's version if it is well formed. Each distinct value creates a series that is never removed.
-fn version(value: &HeaderValue) -> Option<&str> {
+fn client_version(value: &HeaderValue) -> Option<&str> {
     let version = value.to_str().ok()?;
     let is_version = version.len() <= MAX_VERSION_BYTES && version.bytes().all(|b| b.is_ascii_digit() || b == b'.');
     is_version.then_some(version)

@@ -12,9 +12,9 @@ type Labels<const LABELS: usize> = [(&'static str, String); LABELS];
 
 /// Histograms with etcd's buckets for round trips, from 0.1 ms to 3.3 s.
 #[derive(Debug)]
-struct RoundTrips(Family<Labels<1>, Histogram>);
+struct RoundTripHistograms(Family<Labels<1>, Histogram>);
 
-impl Default for RoundTrips {
+impl Default for RoundTripHistograms {
     fn default() -> Self {
         Self(Family::new_with_constructor(|| Histogram::new(exponential_buckets(0.0001, 2.0, 16))))
     }
@@ -27,7 +27,7 @@ pub struct PeerTraffic {
     failures: Family<Labels<1>, Counter>,
     active: Family<Labels<2>, Gauge>,
     disconnected: Family<Labels<2>, Counter>,
-    round_trips: RoundTrips,
+    round_trips: RoundTripHistograms,
 }
 
 #[derive(Debug, Clone)]
@@ -69,9 +69,9 @@ impl PeerTraffic {
         );
     }
 
-    pub fn to(&self, me: u64, peer: u64) -> PeerLinkMetrics {
-        let to = [("To", id(peer))];
-        let both = [("Local", id(me)), ("Remote", id(peer))];
+    pub fn link_metrics(&self, me: u64, peer: u64) -> PeerLinkMetrics {
+        let to = [("To", member_label(peer))];
+        let both = [("Local", member_label(me)), ("Remote", member_label(peer))];
         PeerLinkMetrics {
             sent_bytes: self.sent.get_or_create(&to).clone(),
             failures: self.failures.get_or_create(&to).clone(),
@@ -83,10 +83,10 @@ impl PeerTraffic {
 
     /// Returns the counter of bytes received from a peer.
     pub fn from(&self, peer: u64) -> Counter {
-        self.received.get_or_create(&[("From", id(peer))]).clone()
+        self.received.get_or_create(&[("From", member_label(peer))]).clone()
     }
 }
 
-fn id(member: u64) -> String {
+fn member_label(member: u64) -> String {
     format!("{member:x}")
 }

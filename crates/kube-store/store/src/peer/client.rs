@@ -36,7 +36,7 @@ impl PeerClient {
     }
 
     /// Renews a lease on the leader, and returns its TTL.
-    pub(crate) async fn renew(&mut self, id: i64) -> Result<RenewResponse, Status> {
+    pub(crate) async fn renew_lease(&mut self, id: i64) -> Result<RenewResponse, Status> {
         self.client.renew(self.identity.request(RenewRequest { id }, self.to)).await.map(Response::into_inner)
     }
 
@@ -48,7 +48,7 @@ impl PeerClient {
         self.client.hash(self.identity.request(HashKvRequest { revision }, self.to)).await.map(Response::into_inner)
     }
 
-    pub async fn promote(&mut self, id: u64) -> Result<MembersResponse, Status> {
+    pub async fn promote_learner(&mut self, id: u64) -> Result<MembersResponse, Status> {
         self.client.promote(self.identity.request(PromoteRequest { id }, self.to)).await.map(Response::into_inner)
     }
 }

@@ -7,17 +7,17 @@ use std::time::{SystemTime, UNIX_EPOCH};
 use tonic::metadata::MetadataMap;
 use tonic::{Code, Request, Status};
 
-use crate::incarnations::Incarnations;
+use crate::incarnations::WalIncarnations;
 
 /// A larger clock difference is logged. It does not harm the data, but it confuses logs and certificate validity.
 const MAX_CLOCK_SKEW_MS: u64 = 1_000;
-const CLUSTER: &str = "cluster-id";
-const FROM: &str = "member-from";
-const TO: &str = "member-to";
-const CLOCK: &str = "clock-ms";
+const CLUSTER_ID_HEADER: &str = "cluster-id";
+const SENDER_HEADER: &str = "member-from";
+const RECEIVER_HEADER: &str = "member-to";
+const CLOCK_HEADER: &str = "clock-ms";
 /// The sender's incarnation number, and the one that the sender first saw from the receiver.
-const INCARNATION_FROM: &str = "incarnation-from";
-const INCARNATION_TO: &str = "incarnation-to";
+const SENDER_INCARNATION_HEADER: &str = "incarnation-from";
+const RECEIVER_INCARNATION_HEADER: &str = "incarnation-to";
 /// The minimum interval between warnings about clock skew.
 const WARN_INTERVAL_MS: u64 = 10_000;
 /// etcd's error messages, which operators search for.
@@ -31,7 +31,7 @@ const DATA_DIR_REPLACED: &str = "the member's data directory is not the one that
 pub struct Identity {
     pub cluster_id: u64,
     pub from: u64,
-    pub incarnations: Arc<Incarnations>,
+    pub incarnations: Arc<WalIncarnations>,
 }
 
 /// Returns whether the error means that the sender is permanently rejected.
@@ -49,12 +49,12 @@ impl Identity {
         let mut request = Request::new(message);
         let text = |value: String| value.parse().expect("digits are valid metadata");
         let metadata = request.metadata_mut();
-        metadata.insert(CLUSTER, text(format!("{:x}", self.cluster_id)));
-        metadata.insert(FROM, text(format!("{:x}", self.from)));
-        metadata.insert(TO, text(format!("{to:x}")));
-        metadata.insert(CLOCK, text(clock_ms().to_string()));
-        let (own, known) = (self.incarnations.own(), self.incarnations.of(to));
-        for (key, number) in [(INCARNATION_FROM, own), (INCARNATION_TO, known)] {
+        metadata.insert(CLUSTER_ID_HEADER, text(format!("{:x}", self.cluster_id)));
+        metadata.insert(SENDER_HEADER, text(format!("{:x}", self.from)));
+        metadata.insert(RECEIVER_HEADER, text(format!("{to:x}")));
+        metadata.insert(CLOCK_HEADER, text(clock_ms().to_string()));
+        let (own, known) = (self.incarnations.own_number(), self.incarnations.peer_number(to));
+        for (key, number) in [(SENDER_INCARNATION_HEADER, own), (RECEIVER_INCARNATION_HEADER, known)] {
             if let Some(number) = number {
                 metadata.insert(key, text(format!("{number:x}")));
             }
@@ -64,9 +64,11 @@ impl Identity {
 
     /// Returns the sender's ID, if the sender belongs to this cluster and addressed this member.
     pub fn check(&self, metadata: &MetadataMap, removed: impl Fn(u64) -> bool) -> Result<u64, Status> {
-        let (Some(cluster), Some(from), Some(to)) =
-            (number(metadata, CLUSTER), number(metadata, FROM), number(metadata, TO))
-        else {
+        let (Some(cluster), Some(from), Some(to)) = (
+            metadata_number(metadata, CLUSTER_ID_HEADER),
+            metadata_number(metadata, SENDER_HEADER),
+            metadata_number(metadata, RECEIVER_HEADER),
+        ) else {
             return Err(Status::invalid_argument("the peer request has no valid cluster ID or member IDs"));
         };
         if cluster != self.cluster_id {
@@ -90,12 +92,12 @@ impl Identity {
 
     /// Requests without incarnation numbers, which older versions send, are accepted.
     fn check_incarnations(&self, from: u64, metadata: &MetadataMap) -> Result<(), Status> {
-        let (own, expected) = (self.incarnations.own(), number(metadata, INCARNATION_TO));
+        let (own, expected) = (self.incarnations.own_number(), metadata_number(metadata, RECEIVER_INCARNATION_HEADER));
         if expected.is_some() && expected != own {
             // This member lost its data, not the sender. A different error code keeps the sender from stopping.
             return Err(Status::failed_precondition(DATA_DIR_REPLACED));
         }
-        let Some(theirs) = number(metadata, INCARNATION_FROM) else { return Ok(()) };
+        let Some(theirs) = metadata_number(metadata, SENDER_INCARNATION_HEADER) else { return Ok(()) };
         match self.incarnations.matches_or_record(from, theirs) {
             Ok(true) => Ok(()),
             Ok(false) => Err(Status::permission_denied(DATA_DIR_REPLACED)),
@@ -104,9 +106,9 @@ impl Identity {
     }
 
     fn compare_clocks(&self, from: u64, metadata: &MetadataMap) {
-        let theirs = metadata.get(CLOCK).and_then(|v| v.to_str().ok()?.parse::<u64>().ok());
+        let theirs = metadata.get(CLOCK_HEADER).and_then(|v| v.to_str().ok()?.parse::<u64>().ok());
         let Some(skew) = theirs.map(|theirs| theirs.abs_diff(clock_ms())) else { return };
-        if skew > MAX_CLOCK_SKEW_MS && may_warn() {
+        if skew > MAX_CLOCK_SKEW_MS && is_skew_warning_due() {
             let peer = format!("{from:x}");
             tracing::warn!(
                 peer,
@@ -117,11 +119,11 @@ impl Identity {
     }
 }
 
-fn number(metadata: &MetadataMap, key: &str) -> Option<u64> {
+fn metadata_number(metadata: &MetadataMap, key: &str) -> Option<u64> {
     u64::from_str_radix(metadata.get(key)?.to_str().ok()?, 16).ok()
 }
 
-fn may_warn() -> bool {
+fn is_skew_warning_due() -> bool {
     static LAST_WARNING_MS: AtomicU64 = AtomicU64::new(0);
     let (now, last_warning) = (clock_ms(), LAST_WARNING_MS.load(Ordering::Relaxed));
     let due = now.abs_diff(last_warning) >= WARN_INTERVAL_MS;

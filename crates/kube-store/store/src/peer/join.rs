@@ -31,7 +31,7 @@ pub async fn join(connector: &Connector, joining: &JoiningMember<'_>) -> Result<
         match PeerClient::new(connector.channel(urls), Identity::default(), 0).members().await {
             Ok(found) => {
                 check_clock(clock_ms(), &found)?;
-                check(joining, &found)?;
+                check_initial_cluster(joining, &found)?;
                 return Ok(found);
             }
             Err(status) => failures.push(format!("{name} ({}): {}", urls.join(","), status.message())),
@@ -89,7 +89,7 @@ fn check_not_started(joining: &JoiningMember<'_>, found: &MembersResponse) -> Re
 }
 
 /// As in etcd, `--initial-cluster` must list exactly the cluster's members.
-fn check(joining: &JoiningMember, found: &MembersResponse) -> Result<()> {
+fn check_initial_cluster(joining: &JoiningMember, found: &MembersResponse) -> Result<()> {
     let own = |urls: &[String]| urls.iter().any(|url| joining.own_urls.contains(url));
     ensure!(
         found.members.iter().any(|m| own(&m.peer_ur_ls)),

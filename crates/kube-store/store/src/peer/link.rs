@@ -28,13 +28,13 @@ use crate::raft_node::Input;
 /// The most batches that are queued for a slow peer. Further ones are dropped, and Raft resends them.
 const MAX_QUEUED: usize = 4_096;
 /// The most batches that the gRPC stream has accepted but not sent yet.
-const MAX_UNSENT: usize = 4;
+const MAX_UNSENT_BATCHES: usize = 4;
 pub const MAX_BATCH_BYTES: usize = 4 << 20;
 const RETRY_DELAY: Duration = Duration::from_millis(100);
 /// The interval at which the peer's round-trip time is probed, as in etcd.
 const PROBE_INTERVAL: Duration = Duration::from_secs(30);
 /// A connection failure is logged once per this many attempts.
-const LOG_EVERY: u32 = 100;
+const FAILURES_PER_LOG: u32 = 100;
 
 pub(crate) struct Link {
     pub urls: Vec<String>,
@@ -95,7 +95,7 @@ struct LinkTask {
 impl LinkTask {
     async fn run(mut self, mut queued: mpsc::Receiver<Vec<Message>>) {
         loop {
-            let ended = self.stream(&mut queued).await;
+            let ended = self.send_batches(&mut queued).await;
             set_disconnected(&self.connected, &self.metrics);
             let _ = self.inputs.send(Input::Unreachable(self.client.to));
             match ended {
@@ -104,7 +104,7 @@ impl LinkTask {
                     tracing::error!("{}", status.message());
                     return self.removed.cancel();
                 }
-                Err(status) => self.failed(&status),
+                Err(status) => self.record_failure(&status),
             }
             // Messages that were queued for the broken connection are stale.
             while queued.try_recv().is_ok() {
@@ -114,8 +114,8 @@ impl LinkTask {
         }
     }
 
-    fn failed(&mut self, status: &Status) {
-        if self.failures.is_multiple_of(LOG_EVERY) {
+    fn record_failure(&mut self, status: &Status) {
+        if self.failures.is_multiple_of(FAILURES_PER_LOG) {
             let peer = format!("{:x}", self.client.to);
             tracing::warn!(peer, why = status.message(), "connection to a Raft peer failed; retrying");
         }
@@ -125,8 +125,8 @@ impl LinkTask {
     }
 
     /// Sends batches until the connection fails or the link is dropped.
-    async fn stream(&mut self, queued: &mut mpsc::Receiver<Vec<Message>>) -> Result<(), Status> {
-        let (batches, receiver) = mpsc::channel(MAX_UNSENT);
+    async fn send_batches(&mut self, queued: &mut mpsc::Receiver<Vec<Message>>) -> Result<(), Status> {
+        let (batches, receiver) = mpsc::channel(MAX_UNSENT_BATCHES);
         let mut client = self.client.clone();
         let mut call = Box::pin(async move { client.messages(ReceiverStream::new(receiver)).await });
         let mut asked = Box::pin(probe(self.client.clone(), self.metrics.round_trip_seconds.clone()));
@@ -159,7 +159,7 @@ impl LinkTask {
                 () = ready(()), if !left.is_empty() => Vec::new(),
             };
             left.extend(messages);
-            let batch = batch(&mut left, queued);
+            let batch = take_batch(&mut left, queued);
             self.metrics.sent_bytes.inc_by(u64::try_from(batch.encoded_len()).unwrap_or(u64::MAX));
             tokio::select! {
                 ended = &mut call => {
@@ -204,7 +204,7 @@ fn set_disconnected(connected: &AtomicBool, metrics: &PeerLinkMetrics) {
 
 /// Takes messages until the batch reaches [`MAX_BATCH_BYTES`]. Messages are never split, so a batch can exceed that
 /// size by one message.
-fn batch(left: &mut VecDeque<Message>, queued: &mut mpsc::Receiver<Vec<Message>>) -> MessageBatch {
+fn take_batch(left: &mut VecDeque<Message>, queued: &mut mpsc::Receiver<Vec<Message>>) -> MessageBatch {
     let mut batch = MessageBatch::default();
     let mut bytes = 0;
     while bytes < MAX_BATCH_BYTES {
@@ -237,7 +237,7 @@ mod tests {
         queue.try_send(vec![message(1 << 10), message(5 << 20), message(1 << 20)]).expect("there is room");
         let mut sizes = Vec::new();
         loop {
-            let batch = batch(&mut left, &mut queued);
+            let batch = take_batch(&mut left, &mut queued);
             if batch.messages.is_empty() {
                 break;
             }

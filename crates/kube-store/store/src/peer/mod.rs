@@ -143,7 +143,7 @@ impl Transport for Arc<Peers> {
         self.removed.cancel();
     }
 
-    fn remove_others(&self, members: &[pb::Member]) {
+    fn retain_members(&self, members: &[pb::Member]) {
         let others = || members.iter().filter(|m| m.id != self.identity.from);
         let mut links = self.links.lock();
         for (id, link) in links.extract_if(|id, link| !others().any(|m| m.id == *id && m.peer_ur_ls == link.urls)) {
@@ -169,7 +169,7 @@ impl Transport for Arc<Peers> {
             let _entered = self.runtime.enter();
             let channel = self.connector.channel(&member.peer_ur_ls);
             let client = PeerClient::new(channel.clone(), self.identity.clone(), member.id);
-            let metrics = self.metrics.peers.to(self.identity.from, member.id);
+            let metrics = self.metrics.peers.link_metrics(self.identity.from, member.id);
             let link = Link::start(member, channel, client, self.inputs.clone(), (self.removed.clone(), metrics));
             links.insert(member.id, link);
         }

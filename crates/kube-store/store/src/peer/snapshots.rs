@@ -52,7 +52,7 @@ impl SnapshotReceiver {
         let message = first.message.and_then(wire::from_wire);
         let message = message
             .ok_or_else(|| Status::invalid_argument("the snapshot stream does not start with a Raft message"))?;
-        let outdated = self.begin(message.term)?;
+        let outdated = self.begin_transfer(message.term)?;
         let receiving = async {
             let receive_lock = self.receive_lock.clone().lock_owned().await;
             let state = Box::new(read(pieces).await?);
@@ -65,10 +65,10 @@ impl SnapshotReceiver {
 
     /// Rejects a snapshot of an earlier term, as Raft would, and cancels the previous one. A leader that sends another
     /// snapshot in the same term has abandoned the previous one.
-    fn begin(&self, term: u64) -> Result<CancellationToken, Status> {
+    fn begin_transfer(&self, term: u64) -> Result<CancellationToken, Status> {
         let mut newest = self.newest.lock();
         if term < newest.0 {
-            return Err(superseded());
+            return Err(superseded_error());
         }
         let outdated = self.drain.child_token();
         let (_, earlier) = std::mem::replace(&mut *newest, (term, outdated.clone()));
@@ -77,7 +77,7 @@ impl SnapshotReceiver {
     }
 
     fn cancellation_error(&self) -> Status {
-        if self.drain.is_cancelled() { RequestError::Stopped.into() } else { superseded() }
+        if self.drain.is_cancelled() { RequestError::Stopped.into() } else { superseded_error() }
     }
 }
 
@@ -85,19 +85,19 @@ async fn read(mut pieces: impl Stream<Item = Result<SnapshotPiece, Status>> + Un
     let mut reader = Reader::default();
     failpoint!("snapshot-in-receive");
     while let Some(piece) = pieces.next().await {
-        reader.take(&piece?.blob).map_err(corrupt)?;
+        reader.push_chunk(&piece?.blob).map_err(corruption_error)?;
     }
     let state = tokio::task::spawn_blocking(move || reader.finish()).await;
-    let state = state.map_err(|_| Status::internal("the snapshot decoding task failed"))?.map_err(corrupt)?;
+    let state = state.map_err(|_| Status::internal("the snapshot decoding task failed"))?.map_err(corruption_error)?;
     failpoint!("snapshot-received");
     Ok(state)
 }
 
-fn superseded() -> Status {
+fn superseded_error() -> Status {
     Status::aborted("superseded by a newer snapshot")
 }
 
-fn corrupt(error: anyhow::Error) -> Status {
+fn corruption_error(error: anyhow::Error) -> Status {
     Status::data_loss(format!("{error:#}"))
 }
 
@@ -122,7 +122,7 @@ mod tests {
 
     fn send_all(pieces: &Pieces) {
         let state = State::default();
-        for blob in Writer::new(&state.head(), state.kv.snapshot()) {
+        for blob in Writer::new(&state.checkpoint_header(), state.kv.snapshot()) {
             pieces.send(Ok(SnapshotPiece { blob, ..SnapshotPiece::default() })).expect("it is waited for");
         }
     }

@@ -22,13 +22,13 @@ pub(crate) fn to_wire(message: Message) -> RaftMessage {
         reject_hint: message.reject_hint,
         context: Bytes::from(message.context),
         priority: message.priority,
-        snapshot: message.snapshot.and_then(|s| s.metadata).map(mark),
+        snapshot: message.snapshot.and_then(|s| s.metadata).map(metadata_to_wire),
     }
 }
 
 /// Returns `None` if the message has a type or a field that this version does not know.
 pub fn from_wire(wire: RaftMessage) -> Option<Message> {
-    let snapshot = wire.snapshot.map(|mark| Snapshot { data: Vec::new(), metadata: Some(metadata(mark)) });
+    let snapshot = wire.snapshot.map(|mark| Snapshot { data: Vec::new(), metadata: Some(metadata_from_wire(mark)) });
     let message = Message {
         msg_type: i32::try_from(wire.r#type).ok()?,
         to: wire.to,
@@ -73,7 +73,7 @@ fn entry_from_wire(wire: LogEntry) -> Option<Entry> {
     })
 }
 
-fn mark(metadata: SnapshotMetadata) -> SnapshotMark {
+fn metadata_to_wire(metadata: SnapshotMetadata) -> SnapshotMark {
     let conf = metadata.conf_state.unwrap_or_default();
     SnapshotMark {
         index: metadata.index,
@@ -86,7 +86,7 @@ fn mark(metadata: SnapshotMetadata) -> SnapshotMark {
     }
 }
 
-fn metadata(mark: SnapshotMark) -> SnapshotMetadata {
+fn metadata_from_wire(mark: SnapshotMark) -> SnapshotMetadata {
     let conf_state = ConfState {
         voters: mark.voters,
         learners: mark.learners,

@@ -10,7 +10,7 @@ use raftlog::EntryId;
 use tokio::sync::oneshot;
 
 use super::checkpoint_scheduler::UnsavedSize;
-use super::effects::{Delivery, Effects};
+use super::effects::{ClientNotification, Effects};
 use super::entry;
 use super::handle::ProposalResult;
 use super::log_view::LogView;
@@ -29,7 +29,7 @@ type Responses = Vec<(oneshot::Sender<ProposalResult>, ProposalResult)>;
 /// The result of applying a batch of entries.
 pub struct AppliedBatch {
     /// The responses to clients and the events for watchers, not sent yet.
-    pub delivery: Delivery,
+    pub delivery: ClientNotification,
     /// The term of the last entry, if it is later than that of the entry before the batch.
     pub new_term: Option<u64>,
     pub unsaved: UnsavedSize,
@@ -61,14 +61,14 @@ impl Applier<'_> {
             self.apply_entry(entry, &mut state, &mut answers)?;
             failpoint!("raft-in-apply");
             if state.kv.revision() > revision {
-                transactions.extend(state.kv.history().part_keys(revision + 1, usize::MAX)?.transactions);
+                transactions.extend(state.kv.history().read_keys_only(revision + 1, usize::MAX)?.transactions);
                 revision = state.kv.revision();
             }
         }
         Ok(AppliedBatch {
-            delivery: Delivery::Applied { transactions, revision, answers },
+            delivery: ClientNotification::Applied { transactions, revision, answers },
             new_term: Some(state.applied.term).filter(|term| *term > previous_term),
-            unsaved: UnsavedSize { records: state.kv.changed(), bytes: state.kv.changed_bytes() },
+            unsaved: UnsavedSize { records: state.kv.unsaved_record_count(), bytes: state.kv.unsaved_bytes() },
             state_bytes: u64::try_from(state.kv.size_bytes()).unwrap_or(u64::MAX),
         })
     }
@@ -90,7 +90,7 @@ impl Applier<'_> {
         if change.changes.is_empty() {
             return self.leave_joint(&change, state);
         }
-        let responder = self.proposals.complete(&entry.context).map(|proposal| proposal.answer);
+        let responder = self.proposals.take_in_flight(&entry.context).map(|proposal| proposal.answer);
         let answer = self.change_members(&change, state).map(|()| Outcome::Members(state.member_list()));
         answers.extend(responder.map(|responder| (responder, answer)));
         Ok(())
@@ -143,7 +143,7 @@ impl Applier<'_> {
     }
 
     fn change_members(&mut self, change: &ConfChange, state: &mut State) -> Result<(), RequestError> {
-        let wanted = authorized(change, state)?;
+        let wanted = authorized_member_change(change, state)?;
         members::check(state, &wanted)?;
         self.change_conf(&members::to_raft(change), state).map_err(|error| {
             tracing::warn!(%error, "Raft rejected a membership change");
@@ -151,7 +151,7 @@ impl Applier<'_> {
         })?;
         tracing::info!(kind = ?wanted.kind(), member = ?wanted.member, also = wanted.and.len(), "membership changed");
         members::apply(state, &wanted);
-        if members::removes(&wanted, self.node.raft.id) && state.is_fully_removed(self.node.raft.id) {
+        if members::removes_member(&wanted, self.node.raft.id) && state.is_fully_removed(self.node.raft.id) {
             self.mark_removed();
         }
         self.effects.members = Some(state.member_list());
@@ -159,7 +159,7 @@ impl Applier<'_> {
     }
 
     fn apply_command(&mut self, entry: Entry, state: &mut State, answers: &mut Responses) -> Result<()> {
-        let proposal = self.proposals.complete(&entry.context);
+        let proposal = self.proposals.take_in_flight(&entry.context);
         if entry.data.is_empty() {
             // A new leader's first entry, or a membership change that `blank_extra_conf_changes` emptied.
             answers.extend(proposal.map(|proposal| (proposal.answer, Err(RequestError::ConfChangePending))));
@@ -185,7 +185,7 @@ impl Applier<'_> {
         match (&answer, revoked) {
             (Ok(Outcome::LeaseGrant(granted)), _) => self.shared.lessor.renew(granted.id, granted.ttl),
             (Ok(Outcome::Auth(effect)), _) => self.shared.authenticator.apply_effect(effect),
-            (Ok(_) | Err(RequestError::LeaseNotFound), Some(id)) => self.shared.lessor.revoked(id),
+            (Ok(_) | Err(RequestError::LeaseNotFound), Some(id)) => self.shared.lessor.on_revoked(id),
             _ => {}
         }
         answers.extend(responder.map(|responder| (responder, answer)));
@@ -195,7 +195,7 @@ impl Applier<'_> {
 
 /// Applies a committed entry while the WAL with this `metadata` is read at startup. Returns false for an entry that
 /// must wait for [`Applier`]: this member's own removal, or one with a fatal error.
-pub fn replay(state: &mut State, entry: &raftlog::Entry, metadata: &Bytes) -> bool {
+pub fn replay_entry(state: &mut State, entry: &raftlog::Entry, metadata: &Bytes) -> bool {
     if entry.index != state.applied.index + 1 {
         return false;
     }
@@ -225,11 +225,11 @@ fn replay_conf_change(state: &mut State, entry: &raftlog::Entry, metadata: &Byte
         if !state.conf.voters_outgoing.is_empty() {
             state.conf = conf.ok().filter(|_| !state.removed.contains(&me))?;
         }
-    } else if let Ok(wanted) = authorized(&change, state)
+    } else if let Ok(wanted) = authorized_member_change(&change, state)
         && members::check(state, &wanted).is_ok()
         && let Ok(conf) = conf
     {
-        if members::removes(&wanted, me) {
+        if members::removes_member(&wanted, me) {
             return None;
         }
         state.conf = conf;
@@ -239,7 +239,7 @@ fn replay_conf_change(state: &mut State, entry: &raftlog::Entry, metadata: &Byte
 }
 
 /// Decodes the membership change inside a Raft configuration change, and checks that its caller is authorized.
-fn authorized(change: &ConfChange, state: &State) -> Result<MemberChange, RequestError> {
+fn authorized_member_change(change: &ConfChange, state: &State) -> Result<MemberChange, RequestError> {
     let op = Command::decode(change.context.clone()).ok().and_then(|command| command.op);
     let op = op.filter(|op| inner_op(op).is_some()).ok_or(RequestError::MemberNotFound)?;
     let (principal, op) = split_principal(op);
@@ -283,9 +283,9 @@ mod tests {
     use crate::pb::etcdserverpb::{self as pb, RequestOp};
     use crate::pb::kvraft::{AuthChange, auth_change::Change, member_change::Kind};
     use crate::raft_node::entry::RequestIds;
-    use crate::raft_node::fixtures::{leader, proposal, put_of};
+    use crate::raft_node::fixtures::{leader, proposal, put_op};
     use crate::raft_node::log_view::Retention;
-    use crate::raft_node::log_writer::to_log;
+    use crate::raft_node::log_writer::entry_to_log;
     use crate::token;
 
     fn secured() -> State {
@@ -314,7 +314,7 @@ mod tests {
         let carried = |op: Op| {
             let command = Command { op: Some(op) };
             let change = ConfChange { context: command.encode_to_vec().into(), ..conf_change(&wanted) };
-            authorized(&change, &state)
+            authorized_member_change(&change, &state)
         };
         let check = |principal: Principal, expected: Result<(), Error>| {
             let asked = carried(principal.clone().attach_to(Op::MemberChange(wanted.clone())));
@@ -350,8 +350,13 @@ mod tests {
         let (metadata, mut replayed) = (bootstrap.encode_to_vec().into(), State::bootstrapped(bootstrap.clone()));
         let gate = Authenticator::new(token::Config::Simple { ttl: Duration::MAX }, 4);
         let shared = SharedState::new(1, State::bootstrapped(bootstrap), gate);
-        let storage =
-            LogView::new(EntryId::default(), replayed.conf.clone(), Default::default(), Vec::new(), Retention::of(0));
+        let storage = LogView::new(
+            EntryId::default(),
+            replayed.conf.clone(),
+            Default::default(),
+            Vec::new(),
+            Retention::from_catchup_entries(0),
+        );
         let logger = slog::Logger::root(slog::Discard, slog::o!());
         let mut node = RawNode::new(&raft::Config::new(1), storage, &logger).expect("a valid configuration");
         let step = |kind: Kind, id, and| MemberChange { kind: kind.into(), member: Some(member(id)), and };
@@ -372,35 +377,45 @@ mod tests {
         };
         for (index, (entry, members)) in (2..).zip(entries) {
             let entry = Entry { index, term: 1, ..entry };
-            assert!(replay(&mut replayed, &to_log(entry.clone()), &metadata), "entry {index}");
+            assert!(replay_entry(&mut replayed, &entry_to_log(entry.clone()), &metadata), "entry {index}");
             let (mut proposals, mut effects) = (Proposals::default(), Effects::default());
             Applier { node: &mut node, shared: &shared, proposals: &mut proposals, effects: &mut effects }
                 .apply(vec![entry])
                 .expect("valid");
-            assert_eq!(sorted(replayed.head()), sorted(shared.state.read().head()), "entry {index}");
+            assert_eq!(
+                sorted(replayed.checkpoint_header()),
+                sorted(shared.state.read().checkpoint_header()),
+                "entry {index}"
+            );
             assert_eq!(replayed.members.len(), members, "entry {index}");
         }
-        let (before, removal) = (replayed.head(), Entry { index: 8, term: 1, ..change(Kind::Remove, 1, vec![]) });
-        assert!(!replay(&mut replayed, &to_log(removal), &metadata));
-        assert_eq!(replayed.head(), before);
+        let (before, removal) =
+            (replayed.checkpoint_header(), Entry { index: 8, term: 1, ..change(Kind::Remove, 1, vec![]) });
+        assert!(!replay_entry(&mut replayed, &entry_to_log(removal), &metadata));
+        assert_eq!(replayed.checkpoint_header(), before);
     }
 
     #[test]
     fn a_batch_changes_the_state_and_returns_responses_without_sending_them() {
         let shared =
             SharedState::new(1, State::default(), Authenticator::new(token::Config::Simple { ttl: Duration::MAX }, 4));
-        let view =
-            LogView::new(EntryId::default(), Default::default(), Default::default(), Vec::new(), Retention::of(0));
+        let view = LogView::new(
+            EntryId::default(),
+            Default::default(),
+            Default::default(),
+            Vec::new(),
+            Retention::from_catchup_entries(0),
+        );
         let logger = slog::Logger::root(slog::Discard, slog::o!());
         let mut node = RawNode::new(&raft::Config::new(1), view, &logger).expect("a valid configuration");
         let (mut proposals, mut effects) = (Proposals::default(), Effects::default());
-        let (local, mut answered) = proposal(put_of("local"));
+        let (local, mut answered) = proposal(put_op("local"));
         proposals.push(local);
         proposals.propose_queued(&mut leader(), &mut RequestIds::starting_at(7));
         let put = |index, key, id| Entry {
             index,
             term: 1,
-            ..entry::encode(&Command { op: Some(put_of(key)) }, entry::id_context(id))
+            ..entry::encode(&Command { op: Some(put_op(key)) }, entry::encode_request_id(id))
         };
         let entries = vec![put(1, "remote", 99), put(2, "local", 7)];
         let batch = Applier { node: &mut node, shared: &shared, proposals: &mut proposals, effects: &mut effects }
@@ -408,7 +423,9 @@ mod tests {
             .expect("valid");
         assert_eq!(shared.state.read().applied, EntryId { index: 2, term: 1 });
         assert_eq!((batch.new_term, proposals.in_flight()), (Some(1), 0));
-        assert!(matches!(&batch.delivery, Delivery::Applied { revision: 3, answers, .. } if answers.len() == 1));
+        assert!(
+            matches!(&batch.delivery, ClientNotification::Applied { revision: 3, answers, .. } if answers.len() == 1)
+        );
         assert!(answered.try_recv().is_err());
     }
 }

@@ -6,7 +6,7 @@
 
 use tokio::sync::oneshot;
 
-use super::durability::Durability;
+use super::durability::WalSyncTracker;
 use super::effects::CheckpointJob;
 use crate::pb::kvraft::Head;
 use crate::state::State;
@@ -84,8 +84,8 @@ impl CheckpointScheduler {
     }
 
     /// Takes the unsaved changes from `state`. [`CheckpointScheduler::take_job`] returns them when they may be written.
-    pub fn begin(&mut self, state: &mut State, wal: &Durability) {
-        let head = Head { installed: wal.last_synced() < self.wal_reset, ..state.head() };
+    pub fn begin_checkpoint(&mut self, state: &mut State, wal: &WalSyncTracker) {
+        let head = Head { installed: wal.last_synced() < self.wal_reset, ..state.checkpoint_header() };
         let changes = state.kv.take_unsaved();
         self.last_index = head.applied_index;
         self.unsaved = UnsavedSize::default();
@@ -95,7 +95,7 @@ impl CheckpointScheduler {
     }
 
     /// Returns the checkpoint to write once the WAL has synced every entry in it.
-    pub fn take_job(&mut self, wal: &Durability) -> Option<CheckpointJob> {
+    pub fn take_job(&mut self, wal: &WalSyncTracker) -> Option<CheckpointJob> {
         let (_, mut job) = self.waiting_for_wal.take_if(|(number, _)| *number <= wal.last_synced())?;
         job.head.installed &= wal.last_synced() < self.wal_reset;
         Some(job)
@@ -142,12 +142,12 @@ mod tests {
 
     #[test]
     fn a_checkpoint_waits_for_the_wal_and_blocks_the_next_one() {
-        let (mut checkpoints, mut wal) = (scheduler(), Durability::default());
+        let (mut checkpoints, mut wal) = (scheduler(), WalSyncTracker::default());
         let (waiter, mut done) = oneshot::channel();
         checkpoints.add_waiter(waiter);
         assert!(checkpoints.is_due(0));
         wal.on_submitted(3);
-        checkpoints.begin(&mut State::default(), &wal);
+        checkpoints.begin_checkpoint(&mut State::default(), &wal);
         assert!(checkpoints.take_job(&wal).is_none() && !checkpoints.is_due(100));
         wal.on_submitted(4);
         wal.on_synced(3);
@@ -160,7 +160,7 @@ mod tests {
     #[test]
     fn writes_pause_when_twice_the_limit_accumulates_during_a_checkpoint() {
         let mut checkpoints = scheduler();
-        checkpoints.begin(&mut State::default(), &Durability::default());
+        checkpoints.begin_checkpoint(&mut State::default(), &WalSyncTracker::default());
         for (bytes, behind) in [(2_000, false), (2_001, true)] {
             checkpoints.set_unsaved(UnsavedSize { records: 1, bytes });
             assert_eq!(checkpoints.is_behind(), behind);

@@ -92,7 +92,7 @@ pub fn run(
 
 #[cfg(test)]
 mod tests {
-    use mvcc::{Revision, Unsaved};
+    use mvcc::{Revision, UnsavedChanges};
 
     use super::*;
     use crate::pb::kvraft::Head;
@@ -100,7 +100,7 @@ mod tests {
     #[test]
     fn a_large_compaction_is_not_mistaken_for_a_stalled_disk() {
         let seconds = |removals: usize, is_full: bool| {
-            let mut changes = Unsaved::default();
+            let mut changes = UnsavedChanges::default();
             changes.removed.resize(removals, Revision { main: 1, sub: 0 });
             stall_timeout(io_bytes(&CheckpointJob { head: Head::default(), changes, is_full, replaced: None }, 1 << 30))
                 .as_secs()

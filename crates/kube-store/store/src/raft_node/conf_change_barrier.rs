@@ -56,7 +56,7 @@ impl ConfChangeBarrier {
     }
 
     /// Lowers `index` to just before the first membership change that may not be applied yet.
-    pub fn limit(&self, index: u64) -> u64 {
+    pub fn limit_apply_index(&self, index: u64) -> u64 {
         let blocked = self.changes.iter().filter(|change| **change > self.synced_commit).min();
         blocked.map_or(index, |change| index.min(change - 1))
     }
@@ -80,13 +80,13 @@ mod tests {
         barrier.on_submitted(2, 2);
         assert!(!barrier.needs_write(3), "one write is enough");
         barrier.on_synced(1);
-        assert_eq!(barrier.limit(3), 1, "the entry is synced, but not that it is committed");
+        assert_eq!(barrier.limit_apply_index(3), 1, "the entry is synced, but not that it is committed");
         barrier.on_synced(2);
-        assert_eq!(barrier.limit(3), 3);
+        assert_eq!(barrier.limit_apply_index(3), 3);
     }
 
     #[test]
     fn only_uncommitted_changes_block_after_a_restart() {
-        assert_eq!(ConfChangeBarrier::new(5, &[change(5), change(8)]).limit(9), 7);
+        assert_eq!(ConfChangeBarrier::new(5, &[change(5), change(8)]).limit_apply_index(9), 7);
     }
 }

@@ -11,7 +11,7 @@ pub const MAX_UNSAVED_BYTES: usize = 256 << 20;
 /// The default of [`Config::max_waiting_bytes`].
 pub const MAX_WAITING_BYTES: u64 = 256 << 20;
 /// A leadership confirmation is valid for the election timeout divided by this.
-const CONFIRMATION_DIVISOR: u64 = 3;
+const LEADER_LEASE_DIVISOR: u64 = 3;
 
 #[derive(Debug, Clone, Copy)]
 pub struct Config {
@@ -50,8 +50,8 @@ impl Config {
 
     /// How long a leader may renew leases after a quorum confirmed its leadership. No other leader can be elected in
     /// that time: members refuse to vote for an election timeout after a heartbeat, and for half of one after starting.
-    pub(super) fn confirmation_ms(&self) -> u64 {
+    pub(super) fn leader_lease_ms(&self) -> u64 {
         let election = u64::try_from(self.election_ticks).unwrap_or(u64::MAX);
-        self.tick_ms.saturating_mul(election) / CONFIRMATION_DIVISOR
+        self.tick_ms.saturating_mul(election) / LEADER_LEASE_DIVISOR
     }
 }

@@ -15,14 +15,14 @@ use super::clock::Clock;
 use super::conf_change_barrier::ConfChangeBarrier;
 use super::config::Config;
 use super::disk::DiskMonitor;
-use super::durability::Durability;
-use super::effects::{Delivery, Effects};
-use super::entry::{RequestIds, id_context};
+use super::durability::WalSyncTracker;
+use super::effects::{ClientNotification, Effects};
+use super::entry::{RequestIds, encode_request_id};
 use super::followers::{FollowerActivity, best_transferee, is_sole_member};
 use super::input::{Input, Progress, ReceivedSnapshot};
 use super::log_view::LogView;
 use super::log_writer::entry_from_log;
-use super::messages::{self, Blocked, MessageFilter};
+use super::messages::{self, BlockedMessageKinds, MessageFilter};
 use super::propose::{Proposals, report_backpressure};
 use super::read_index::ReadIndexQueue;
 use super::shutdown::Phase;
@@ -51,7 +51,7 @@ pub struct Core {
     pub(super) deferred: Vec<Entry>,
 
     // Storage.
-    pub(super) durability: Durability,
+    pub(super) durability: WalSyncTracker,
     pub(super) conf_changes: ConfChangeBarrier,
     pub(super) disk: DiskMonitor,
     pub(super) checkpoints: CheckpointScheduler,
@@ -92,7 +92,7 @@ impl Core {
             filter: MessageFilter::new(config.max_waiting_bytes),
             followers: FollowerActivity::default(),
             deferred: Vec::new(),
-            durability: Durability::default(),
+            durability: WalSyncTracker::default(),
             conf_changes,
             disk: DiskMonitor::default(),
             checkpoints: CheckpointScheduler::new(config.snapshot_count, config.max_unsaved_bytes, applied.index),
@@ -101,14 +101,14 @@ impl Core {
     }
 
     /// A sole member starts an election at once instead of waiting for an election timeout.
-    pub fn begin(&mut self) -> Result<()> {
+    pub fn campaign_if_sole(&mut self) -> Result<()> {
         if is_sole_member(&self.node.raft) {
             self.node.campaign()?;
         }
         Ok(())
     }
 
-    pub fn take(&mut self, input: Input) -> Result<()> {
+    pub fn handle_input(&mut self, input: Input) -> Result<()> {
         match input {
             Input::Propose(proposal) => self.proposals.push(proposal),
             Input::Read(reader) => self.reads.push(reader),
@@ -156,7 +156,7 @@ impl Core {
 
     /// Whether [`Core::tick`] must be called. A sole leader sends no heartbeats, so it needs ticks only to expire
     /// requests, which it may have forwarded before the other members were removed.
-    pub fn needs_clock(&self) -> bool {
+    pub fn needs_ticks(&self) -> bool {
         let is_sole_leader = is_sole_member(&self.node.raft) && self.node.raft.state == StateRole::Leader;
         !is_sole_leader || self.proposals.in_flight() > 0 || self.reads.requests_in_flight() > 0
     }
@@ -171,7 +171,7 @@ impl Core {
         let now = self.clock.now();
         self.followers.on_tick(raft, now);
         // A leader with a stalled disk would keep committing through its followers and hold every entry in memory.
-        if self.disk.check(&self.clock, self.checkpoints.is_behind())
+        if self.disk.check_too_slow(&self.clock, self.checkpoints.is_behind())
             && raft.state == StateRole::Leader
             && raft.lead_transferee.is_none()
             && let Some(to) = best_transferee(raft)
@@ -179,24 +179,24 @@ impl Core {
             self.transfer_leadership(to);
             self.disk.on_leadership_transfer(now);
         }
-        self.node.mut_store().expire_captured();
+        self.node.mut_store().expire_snapshot_state();
         self.proposals.drop_canceled();
         self.reads.on_tick(now);
     }
 
     /// Turns the inputs taken so far into effects. Returns true when a stopping member may exit.
-    pub fn drive(&mut self) -> Result<bool> {
+    pub fn process_inputs(&mut self) -> Result<bool> {
         let deferred = std::mem::take(&mut self.deferred);
         self.apply(deferred)?;
         self.run_round()?;
         // The round may have unblocked queued requests, for example by electing a leader.
         let can_propose = self.proposals.has_queued() && !self.are_proposals_paused();
-        if (can_propose || self.reads.can_request(&self.node.raft)) && !self.has_deferred() {
+        if (can_propose || self.reads.can_request(&self.node.raft)) && !self.has_deferred_entries() {
             self.run_round()?;
         }
         let log = &self.node.raft.raft_log;
-        self.shared.lessor.set_behind(log.applied < log.committed);
-        self.release_reads();
+        self.shared.lessor.set_has_unapplied(log.applied < log.committed);
+        self.release_ready_reads();
         if self.is_quiesced() {
             if self.shared.state.read().applied.index <= self.checkpoints.last_index() {
                 return Ok(true);
@@ -208,7 +208,7 @@ impl Core {
     }
 
     /// Whether the caller must call [`Core::process_inputs`] again as soon as the queued messages are sent.
-    pub fn has_deferred(&self) -> bool {
+    pub fn has_deferred_entries(&self) -> bool {
         !self.deferred.is_empty()
     }
 
@@ -222,20 +222,20 @@ impl Core {
             self.proposals.refuse_in_flight(RequestError::Stopped);
             self.reads.fail_unconfirmed();
         }
-        for message in self.filter.take_held(&self.node.raft) {
+        for message in self.filter.take_held_proposals(&self.node.raft) {
             self.step(message)?;
         }
         self.propose();
         if self.reads.can_request(&self.node.raft) {
             let id = self.request_ids.generate();
             self.reads.on_requested(id, self.clock.now(), self.shared.lessor.now_ms());
-            self.node.read_index(id_context(id));
+            self.node.read_index(encode_request_id(id));
         }
         self.process_readies()
     }
 
     fn step(&mut self, message: Message) -> Result<()> {
-        let blocked = Blocked {
+        let blocked = BlockedMessageKinds {
             campaigns: self.snapshots.is_unreported(),
             // A member that just restarted refuses to vote. It has forgotten the leader, which may still be renewing
             // leases on the assumption that no other leader can be elected yet.
@@ -297,18 +297,18 @@ impl Core {
 
     /// Whether too many entries wait for the local disk or for a quorum to accept more proposals.
     pub(super) fn is_log_full(&self) -> bool {
-        self.node.store().waiting_bytes() > self.config.max_waiting_bytes
+        self.node.store().pending_entry_bytes() > self.config.max_waiting_bytes
     }
 
     /// Releases the reads whose index has been applied. Their ReadIndex request also confirmed the leadership.
-    fn release_reads(&mut self) {
+    fn release_ready_reads(&mut self) {
         if !self.reads.has_confirmed() {
             return;
         }
         let applied = self.shared.state.read().applied.index;
         if let Some(batch) = self.reads.take_readable(applied) {
-            self.shared.lessor.confirm(batch.requested_ms, self.config.confirmation_ms());
-            self.effects.deliveries.push(Delivery::Readable(batch.readers));
+            self.shared.lessor.confirm_leadership(batch.requested_ms, self.config.leader_lease_ms());
+            self.effects.deliveries.push(ClientNotification::Readable(batch.readers));
         }
     }
 
@@ -324,7 +324,7 @@ impl Core {
     }
 
     fn begin_checkpoint(&mut self) {
-        self.checkpoints.begin(&mut self.shared.state.write(), &self.durability);
+        self.checkpoints.begin_checkpoint(&mut self.shared.state.write(), &self.durability);
         self.effects.jobs.extend(self.checkpoints.take_job(&self.durability));
     }
 

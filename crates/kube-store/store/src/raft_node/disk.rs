@@ -7,10 +7,10 @@ use super::clock::Clock;
 
 /// The WAL is stalled after this many election timeouts without a completed write. If the leader blocked on its disk,
 /// as etcd's does, the followers would have replaced it by then.
-const STALLED_ELECTIONS: u64 = 2;
+const WAL_STALL_ELECTION_TIMEOUTS: u64 = 2;
 /// For how many election timeouts checkpoints may lag behind writes before the leader steps down. This is longer than
 /// for the WAL, because the other members may be just as slow.
-const BEHIND_ELECTIONS: u64 = 10;
+const CHECKPOINT_LAG_ELECTION_TIMEOUTS: u64 = 10;
 
 #[derive(Default)]
 pub struct DiskMonitor {
@@ -45,13 +45,13 @@ impl DiskMonitor {
     }
 
     /// Called on every tick. Returns whether the disk is too slow for this member to remain the leader.
-    pub fn check(&mut self, clock: &Clock, checkpoints_behind: bool) -> bool {
+    pub fn check_too_slow(&mut self, clock: &Clock, checkpoints_behind: bool) -> bool {
         let now = clock.now();
         if !checkpoints_behind {
             self.checkpoints_ok_at = now;
         }
-        now - self.checkpoints_ok_at >= clock.election_timeouts(BEHIND_ELECTIONS)
-            || self.is_stalled(now, clock.election_timeouts(STALLED_ELECTIONS))
+        now - self.checkpoints_ok_at >= clock.election_timeouts(CHECKPOINT_LAG_ELECTION_TIMEOUTS)
+            || self.is_stalled(now, clock.election_timeouts(WAL_STALL_ELECTION_TIMEOUTS))
     }
 
     /// Records that a leadership transfer was started because of [`DiskMonitor::check_too_slow`].
@@ -97,9 +97,9 @@ mod tests {
         let (mut disk, mut clock) = (DiskMonitor::default(), Clock::new(10));
         for tick in 1..=100 {
             clock.tick(1);
-            assert_eq!(disk.check(&clock, true), tick == 100);
+            assert_eq!(disk.check_too_slow(&clock, true), tick == 100);
         }
         disk.on_leadership_transfer(clock.now());
-        assert!(!disk.check(&clock, true));
+        assert!(!disk.check_too_slow(&clock, true));
     }
 }

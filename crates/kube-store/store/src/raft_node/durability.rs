@@ -12,7 +12,7 @@ use raft::prelude::{Message, MessageType};
 
 /// The progress of the WAL, in `Ready` numbers.
 #[derive(Default)]
-pub struct Durability {
+pub struct WalSyncTracker {
     newest: u64,
     /// The last `Ready` that needed a WAL write.
     submitted: u64,
@@ -24,7 +24,7 @@ pub struct Durability {
     held: VecDeque<(u64, Vec<Message>)>,
 }
 
-impl Durability {
+impl WalSyncTracker {
     pub fn on_ready(&mut self, number: u64) {
         self.newest = number;
     }
@@ -64,7 +64,7 @@ impl Durability {
         self.vote_changed < number && self.vote_changed <= self.last_durable()
     }
 
-    pub fn hold(&mut self, number: u64, messages: Vec<Message>) {
+    pub fn hold_until_durable(&mut self, number: u64, messages: Vec<Message>) {
         if !messages.is_empty() {
             self.held.push_back((number, messages));
         }
@@ -78,7 +78,7 @@ impl Durability {
 
     /// Releases messages too early, which the simulation uses as an injected bug.
     #[cfg(test)]
-    pub fn drain_held(&mut self) -> impl Iterator<Item = Message> {
+    pub fn drain_held_messages(&mut self) -> impl Iterator<Item = Message> {
         self.held.drain(..).flat_map(|(_, messages)| messages)
     }
 }
@@ -95,21 +95,21 @@ mod tests {
     use super::*;
 
     /// Handles a `Ready` with one message, whose index is the number of the `Ready`.
-    fn ready(durability: &mut Durability, number: u64, writes: bool) {
+    fn ready(durability: &mut WalSyncTracker, number: u64, writes: bool) {
         durability.on_ready(number);
-        durability.hold(number, vec![Message { index: number, ..Message::default() }]);
+        durability.hold_until_durable(number, vec![Message { index: number, ..Message::default() }]);
         if writes {
             durability.on_submitted(number);
         }
     }
 
-    fn sent(durability: &mut Durability) -> Vec<u64> {
+    fn sent(durability: &mut WalSyncTracker) -> Vec<u64> {
         std::iter::from_fn(|| durability.pop_sendable()).flatten().map(|message| message.index).collect()
     }
 
     #[test]
     fn a_message_waits_for_its_own_write_and_all_earlier_ones() {
-        let mut durability = Durability::default();
+        let mut durability = WalSyncTracker::default();
         for (number, writes) in [(1, true), (2, true), (3, false)] {
             ready(&mut durability, number, writes);
         }
@@ -124,7 +124,7 @@ mod tests {
 
     #[test]
     fn a_vote_is_durable_only_after_its_write_is_synced() {
-        let mut durability = Durability::default();
+        let mut durability = WalSyncTracker::default();
         durability.on_ready(1);
         durability.on_vote_changed(1);
         assert!(!durability.is_vote_durable(1), "its write is not even submitted");

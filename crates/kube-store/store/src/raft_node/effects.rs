@@ -5,7 +5,7 @@
 
 use std::sync::Arc;
 
-use mvcc::{Record, Revision, Transaction, Unsaved};
+use mvcc::{Revision, StoredVersion, Transaction, UnsavedChanges};
 use raft::prelude::{Entry, HardState, Message};
 use raftlog::EntryId;
 use tokio::sync::oneshot;
@@ -16,7 +16,7 @@ use crate::pb::kvraft::Head;
 use crate::state::State;
 use crate::watch_hub::WatchHub;
 
-pub enum Write {
+pub enum WalWrite {
     /// Appends the entries and the hard state of the `Ready` with this `number`.
     Append { number: u64, entries: Vec<Entry>, hard_state: HardState },
     /// Truncates the WAL up to this entry, which is in a durable checkpoint.
@@ -27,7 +27,7 @@ pub enum Write {
 
 pub struct CheckpointJob {
     pub head: Head,
-    pub changes: Unsaved,
+    pub changes: UnsavedChanges,
     /// The changes are the whole state, and replace the previous checkpoint.
     pub is_full: bool,
     /// The previous state. It is dropped on the checkpoint thread, because freeing a large one takes time.
@@ -43,11 +43,11 @@ pub struct OutgoingSnapshot {
 /// The whole state as of one entry.
 pub struct CapturedState {
     pub head: Head,
-    pub records: Vec<(Revision, Record)>,
+    pub records: Vec<(Revision, StoredVersion)>,
 }
 
 /// A notification for waiting requests and watchers.
-pub enum Delivery {
+pub enum ClientNotification {
     /// Commands were applied. Their watch events are recorded as unread before the responses are sent, so a client that
     /// has its response can rely on the event being pending. The watch streams are woken last, because Tokio first runs
     /// the task that was woken last, and an event takes longer to deliver than a response.
@@ -62,19 +62,19 @@ pub enum Delivery {
     Readable(Vec<oneshot::Sender<()>>),
 }
 
-impl Delivery {
+impl ClientNotification {
     /// Send errors are ignored, because they mean that the client has stopped waiting.
     pub fn deliver(self, hub: &WatchHub) {
         match self {
-            Delivery::Applied { transactions, revision, answers } => {
+            ClientNotification::Applied { transactions, revision, answers } => {
                 let wakeups = hub.publish(&transactions, revision);
                 for (sender, answer) in answers {
                     let _ = sender.send(answer);
                 }
                 wakeups.wake();
             }
-            Delivery::SnapshotInstalled { revision } => hub.mark_all(revision),
-            Delivery::Readable(readers) => {
+            ClientNotification::SnapshotInstalled { revision } => hub.mark_all_unread(revision),
+            ClientNotification::Readable(readers) => {
                 for reader in readers {
                     let _ = reader.send(());
                 }
@@ -85,8 +85,8 @@ impl Delivery {
 
 #[derive(Default)]
 pub struct Effects {
-    pub writes: Vec<Write>,
-    pub deliveries: Vec<Delivery>,
+    pub writes: Vec<WalWrite>,
+    pub deliveries: Vec<ClientNotification>,
     pub messages: Vec<Message>,
     pub snapshots: Vec<OutgoingSnapshot>,
     /// This member is no longer the leader, so the snapshots that it is sending must be canceled.

@@ -27,12 +27,12 @@ impl RequestIds {
     }
 }
 
-pub fn id_context(id: u64) -> Vec<u8> {
+pub fn encode_request_id(id: u64) -> Vec<u8> {
     id.to_le_bytes().to_vec()
 }
 
 /// Returns `None` for an entry that no client waits for, because it has no ID.
-pub fn context_id(context: &[u8]) -> Option<u64> {
+pub fn decode_request_id(context: &[u8]) -> Option<u64> {
     Some(u64::from_le_bytes(context.try_into().ok()?))
 }
 
@@ -81,8 +81,8 @@ mod tests {
     #[test]
     fn request_ids_wrap_around_and_survive_encoding() {
         let mut ids = RequestIds::starting_at(u64::MAX);
-        let decoded = [ids.generate(), ids.generate()].map(|id| context_id(&id_context(id)));
+        let decoded = [ids.generate(), ids.generate()].map(|id| decode_request_id(&encode_request_id(id)));
         assert_eq!(decoded, [Some(u64::MAX), Some(0)]);
-        assert_eq!(context_id(&leave_joint_entry().context), None);
+        assert_eq!(decode_request_id(&leave_joint_entry().context), None);
     }
 }

@@ -20,15 +20,15 @@ pub fn leader() -> Raft<MemStorage> {
     raft
 }
 
-pub fn put_of(key: &'static str) -> Op {
+pub fn put_op(key: &'static str) -> Op {
     Op::Put(pb::PutRequest { key: key.into(), ..pb::PutRequest::default() })
 }
 
 pub fn proposal(op: Op) -> (Proposal, oneshot::Receiver<ProposalResult>) {
-    proposal_in(None, op)
+    proposal_in_term(None, op)
 }
 
-pub fn proposal_in(required_term: Option<u64>, op: Op) -> (Proposal, oneshot::Receiver<ProposalResult>) {
+pub fn proposal_in_term(required_term: Option<u64>, op: Op) -> (Proposal, oneshot::Receiver<ProposalResult>) {
     let (answer, answered) = oneshot::channel();
     let permit = Arc::new(Semaphore::new(1)).try_acquire_owned().expect("one is free");
     (Proposal { op, required_term, answer, _permit: permit }, answered)

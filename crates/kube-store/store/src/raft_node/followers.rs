@@ -7,7 +7,7 @@ use raft::{ProgressState, Raft, StateRole, Storage};
 use super::clock::Clock;
 
 /// A follower that was active within this many election timeouts is expected to catch up from the log.
-const ACTIVE_ELECTIONS: u64 = 20;
+const ACTIVE_ELECTION_TIMEOUTS: u64 = 20;
 
 /// When each follower was last active. Raft's own `recent_active` flag is reset after every election timeout.
 #[derive(Default)]
@@ -33,7 +33,7 @@ impl FollowerActivity {
         if raft.state != StateRole::Leader {
             return u64::MAX;
         }
-        let cutoff = clock.now().saturating_sub(clock.election_timeouts(ACTIVE_ELECTIONS));
+        let cutoff = clock.now().saturating_sub(clock.election_timeouts(ACTIVE_ELECTION_TIMEOUTS));
         let is_active = |id: &u64| self.last_active.get(id).is_some_and(|at| *at >= cutoff);
         let followers = raft.prs().iter().filter(|(id, _)| **id != raft.id);
         let last_indexes = followers.filter_map(|(id, peer)| match peer.state {

@@ -48,15 +48,15 @@ impl Handle {
 
     /// Proposes a command, and returns the result of applying it.
     pub async fn propose(&self, op: Op) -> ProposalResult {
-        self.propose_in(None, op).await
+        self.propose_in_term(None, op).await
     }
 
     /// Like [`Handle::propose`], but fails unless this member is the leader of `term`. The command is never forwarded.
     pub async fn propose_as_leader(&self, term: u64, op: Op) -> ProposalResult {
-        self.propose_in(Some(term), op).await
+        self.propose_in_term(Some(term), op).await
     }
 
-    async fn propose_in(&self, required_term: Option<u64>, op: Op) -> ProposalResult {
+    async fn propose_in_term(&self, required_term: Option<u64>, op: Op) -> ProposalResult {
         let permits = self.permits.clone();
         let permit = permits.try_acquire_owned().map_err(|_| RequestError::TooManyRequests)?;
         let (answer, answered) = oneshot::channel();
@@ -97,7 +97,7 @@ impl Handle {
     }
 
     /// Returns a peer's replication progress, if this member is the leader and knows the peer.
-    pub async fn progress(&self, id: u64) -> Result<Option<Progress>, RequestError> {
+    pub async fn peer_progress(&self, id: u64) -> Result<Option<Progress>, RequestError> {
         let (answer, answered) = oneshot::channel();
         self.send(Input::Progress(id, answer))?;
         answered.await.map_err(|_| RequestError::Stopped)

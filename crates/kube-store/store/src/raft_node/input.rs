@@ -42,7 +42,7 @@ pub enum Input {
 
 impl Input {
     /// Approximately how many bytes this input adds to the log.
-    pub fn bytes(&self) -> usize {
+    pub fn log_bytes(&self) -> usize {
         match self {
             Input::Propose(proposal) => proposal.op.encoded_len(),
             Input::Messages(messages) => messages.iter().flat_map(|m| &m.entries).map(|e| e.data.len()).sum(),

@@ -22,7 +22,7 @@ const MAX_CATCHUP_BYTES: u64 = 256 << 20;
 /// An active follower may lag this many times `--snapshot-catchup-entries`.
 const CATCHUP_FACTOR: u64 = 100;
 /// A state that was captured for a snapshot is dropped after this many ticks.
-const CAPTURED_TICKS: u32 = 50;
+const CAPTURED_STATE_TTL_TICKS: u32 = 50;
 
 /// How many applied entries a cluster of several members keeps.
 #[derive(Debug, Clone, Copy)]
@@ -35,7 +35,7 @@ pub struct Retention {
 
 impl Retention {
     /// Derives the limits from `--snapshot-catchup-entries`.
-    pub fn of(entries: u64) -> Retention {
+    pub fn from_catchup_entries(entries: u64) -> Retention {
         Retention { entries, for_active_followers: entries.saturating_mul(CATCHUP_FACTOR) }
     }
 }
@@ -105,21 +105,21 @@ impl LogView {
         self.wants_snapshot.get()
     }
 
-    pub fn set_captured(&mut self, captured: CapturedState) {
+    pub fn set_snapshot_state(&mut self, captured: CapturedState) {
         self.wants_snapshot.set(false);
         self.captured = Some((Arc::new(captured), 0));
     }
 
-    pub fn captured(&self) -> Option<Arc<CapturedState>> {
+    pub fn snapshot_state(&self) -> Option<Arc<CapturedState>> {
         self.captured.as_ref().map(|(captured, _)| captured.clone())
     }
 
     /// Called on every tick. Drops a captured state that is too old.
-    pub fn expire_captured(&mut self) {
+    pub fn expire_snapshot_state(&mut self) {
         if let Some((_, age)) = &mut self.captured {
             *age += 1;
         }
-        self.captured.take_if(|(_, age)| *age > CAPTURED_TICKS);
+        self.captured.take_if(|(_, age)| *age > CAPTURED_STATE_TTL_TICKS);
     }
 
     pub fn hard_state(&self) -> &HardState {
@@ -146,7 +146,7 @@ impl LogView {
     }
 
     /// Returns the size of the entries that are not yet both applied and durable.
-    pub fn waiting_bytes(&self) -> u64 {
+    pub fn pending_entry_bytes(&self) -> u64 {
         self.waiting_bytes
     }
 
@@ -338,20 +338,20 @@ mod tests {
 
     #[test]
     fn waiting_entries_are_counted_until_applied_and_durable() {
-        let mut view = large(1..=4, Retention::of(10));
+        let mut view = large(1..=4, Retention::from_catchup_entries(10));
         let one = view.bytes / 4;
-        assert_eq!(view.waiting_bytes(), 4 * one);
+        assert_eq!(view.pending_entry_bytes(), 4 * one);
         view.set_applied_and_durable(3);
         view.set_applied_and_durable(2);
-        assert_eq!((view.waiting_bytes(), view.bytes), (one, 4 * one), "none is let go of by that");
+        assert_eq!((view.pending_entry_bytes(), view.bytes), (one, 4 * one), "none is let go of by that");
         view.append(&[Entry { index: 4, term: 2, ..Entry::default() }]);
         let small = bytes_of(&Entry { index: 4, term: 2, ..Entry::default() });
-        assert_eq!(view.waiting_bytes(), small, "what gives way does not wait any more");
+        assert_eq!(view.pending_entry_bytes(), small, "what gives way does not wait any more");
         view.restore(&SnapshotMetadata { index: 20, term: 2, ..SnapshotMetadata::default() });
         view.append(&[Entry { index: 21, term: 2, ..Entry::default() }]);
-        assert_eq!(view.waiting_bytes(), small);
+        assert_eq!(view.pending_entry_bytes(), small);
         view.trim(21, NOBODY_LAGS);
-        assert_eq!(view.waiting_bytes(), 0);
+        assert_eq!(view.pending_entry_bytes(), 0);
     }
 
     #[test]
@@ -363,7 +363,7 @@ mod tests {
         };
         let few = Retention { entries: 10, for_active_followers: 1_000 };
         assert_eq!(first_left(few, NOBODY_LAGS), 391, "so many entries");
-        assert_eq!(first_left(Retention::of(5_000), NOBODY_LAGS), 338, "or as many as 64 MiB hold");
+        assert_eq!(first_left(Retention::from_catchup_entries(5_000), NOBODY_LAGS), 338, "or as many as 64 MiB hold");
         assert_eq!(first_left(few, FollowerLag { first: 200, state_bytes: 0 }), 200, "those that a peer lacks");
         assert_eq!(first_left(few, FollowerLag { first: 2, state_bytes: 0 }), 146, "or as many as 256 MiB hold");
         assert_eq!(first_left(few, FollowerLag { first: 2, state_bytes: 1 << 30 }), 2, "unless the state is as large");
@@ -376,7 +376,7 @@ mod tests {
 
     #[test]
     fn overwritten_entries_are_not_counted() {
-        let mut view = large(1..=3, Retention::of(10));
+        let mut view = large(1..=3, Retention::from_catchup_entries(10));
         let one = view.bytes / 3;
         view.append(&[Entry { index: 2, term: 2, ..Entry::default() }]);
         assert_eq!(view.bytes, one + bytes_of(&Entry { index: 2, term: 2, ..Entry::default() }));

@@ -11,7 +11,7 @@ use raft::prelude::{Entry, HardState};
 use raftlog::{Record, Wal};
 use tokio::sync::mpsc::UnboundedSender;
 
-use super::effects::Write;
+use super::effects::WalWrite;
 use super::input::Input;
 use crate::metrics::Metrics;
 
@@ -32,14 +32,14 @@ pub struct Log {
 
 impl Log {
     /// The body of the log thread. Runs until the Raft thread exits or a write fails.
-    pub fn run(&self, writes: &Receiver<Write>, inputs: &UnboundedSender<Input>) {
+    pub fn run(&self, writes: &Receiver<WalWrite>, inputs: &UnboundedSender<Input>) {
         if let Err(error) = self.write_all(writes, inputs) {
             // This fails only if the Raft thread has already exited.
             let _ = inputs.send(Input::Failed(error.into()));
         }
     }
 
-    fn write_all(&self, writes: &Receiver<Write>, inputs: &UnboundedSender<Input>) -> Result<(), raftlog::Error> {
+    fn write_all(&self, writes: &Receiver<WalWrite>, inputs: &UnboundedSender<Input>) -> Result<(), raftlog::Error> {
         while let Ok(first) = writes.recv() {
             let mut records = Vec::new();
             let mut newest = None;
@@ -49,13 +49,13 @@ impl Log {
             while let Some(write) = next {
                 taken += 1;
                 match write {
-                    Write::Append { number, entries, hard_state } => {
+                    WalWrite::Append { number, entries, hard_state } => {
                         bytes += entries.iter().map(|e| e.data.len()).sum::<usize>();
-                        records.extend(entries.into_iter().map(to_log).map(Record::Entry));
+                        records.extend(entries.into_iter().map(entry_to_log).map(Record::Entry));
                         newest = Some((number, hard_state));
                     }
                     // These end the batch, because the entries before them must be synced first.
-                    Write::Truncate(_) | Write::Reset(_) => {
+                    WalWrite::Truncate(_) | WalWrite::Reset(_) => {
                         last = Some(write);
                         break;
                     }
@@ -64,17 +64,17 @@ impl Log {
             }
             if let Some((number, hard_state)) = newest {
                 // A batch is atomic, so only its last hard state is needed.
-                records.push(state_record(&hard_state));
+                records.push(hard_state_record(&hard_state));
                 self.append(&records)?;
                 // If the Raft thread has exited, the next `recv` fails and this thread exits too.
                 let _ = inputs.send(Input::Persisted { number });
             }
             match last {
-                Some(Write::Truncate(entry_id)) => {
+                Some(WalWrite::Truncate(entry_id)) => {
                     let removed = self.metrics.log_disk.track(STALL_TIMEOUT, || self.wal.lock().truncate(entry_id))?;
                     tracing::debug!(index = entry_id.index, removed, "purged WAL segments covered by a checkpoint");
                 }
-                Some(Write::Reset(entry_id)) => {
+                Some(WalWrite::Reset(entry_id)) => {
                     self.metrics.log_disk.track(STALL_TIMEOUT, || self.wal.lock().reset(entry_id))?;
                     tracing::debug!(index = entry_id.index, "reset the WAL after installing a snapshot");
                 }
@@ -88,7 +88,7 @@ impl Log {
     /// Appends and syncs on the calling thread.
     pub fn append_now(&self, entries: Vec<Entry>, hard_state: &HardState) -> Result<(), raftlog::Error> {
         self.append(&Vec::from_iter(
-            entries.into_iter().map(to_log).map(Record::Entry).chain([state_record(hard_state)]),
+            entries.into_iter().map(entry_to_log).map(Record::Entry).chain([hard_state_record(hard_state)]),
         ))
     }
 
@@ -107,7 +107,7 @@ impl Log {
     }
 }
 
-pub fn to_log(entry: Entry) -> raftlog::Entry {
+pub fn entry_to_log(entry: Entry) -> raftlog::Entry {
     raftlog::Entry {
         index: entry.index,
         term: entry.term,
@@ -128,6 +128,6 @@ pub fn entry_from_log(entry: raftlog::Entry) -> Entry {
     }
 }
 
-fn state_record(state: &HardState) -> Record {
+fn hard_state_record(state: &HardState) -> Record {
     Record::HardState(raftlog::HardState { term: state.term, vote: state.vote, commit: state.commit })
 }

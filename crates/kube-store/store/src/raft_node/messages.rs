@@ -17,7 +17,7 @@ const CAMPAIGN_TRANSFER: &[u8] = b"CampaignTransfer";
 
 /// The kinds of message that the member cannot handle at the moment.
 #[derive(Debug, Default, Clone, Copy)]
-pub struct Blocked {
+pub struct BlockedMessageKinds {
     /// `MsgTimeoutNow`, which starts a campaign.
     pub campaigns: bool,
     /// Vote requests, except those of a leadership transfer.
@@ -44,7 +44,7 @@ impl MessageFilter {
         &mut self,
         raft: &Raft<impl Storage>,
         mut message: Message,
-        blocked: Blocked,
+        blocked: BlockedMessageKinds,
     ) -> Result<Option<Message>> {
         if message.to != raft.id {
             return Ok(None);
@@ -70,7 +70,7 @@ impl MessageFilter {
                 return Ok(None);
             }
             if raft.lead_transferee.is_some() {
-                self.hold(message);
+                self.hold_proposal(message);
                 return Ok(None);
             }
             blank_extra_conf_changes(raft, &mut message.entries);
@@ -82,11 +82,11 @@ impl MessageFilter {
 
     /// Returns the held proposals once the leadership transfer has ended. They must be admitted again: if the transfer
     /// succeeded, their term is over.
-    pub fn take_held(&mut self, raft: &Raft<impl Storage>) -> Vec<Message> {
+    pub fn take_held_proposals(&mut self, raft: &Raft<impl Storage>) -> Vec<Message> {
         if raft.lead_transferee.is_some() { Vec::new() } else { std::mem::take(&mut self.held) }
     }
 
-    fn hold(&mut self, message: Message) {
+    fn hold_proposal(&mut self, message: Message) {
         let bytes = |m: &Message| m.entries.iter().map(|e| e.data.len() as u64).sum::<u64>();
         let held: u64 = self.held.iter().map(bytes).sum();
         if held + bytes(&message) <= self.max_held_bytes {
@@ -162,31 +162,34 @@ mod tests {
         Message { msg_type: kind as i32, from: 2, to: 1, term: 1, ..Message::default() }
     }
 
-    fn admits(message: Message, blocked: Blocked) -> bool {
+    fn admits(message: Message, blocked: BlockedMessageKinds) -> bool {
         MessageFilter::new(0).admit(&leader(), message, blocked).expect("consistent").is_some()
     }
 
     #[test]
     fn each_block_drops_only_its_own_kind_of_message() {
         use MessageType::{MsgAppend, MsgHeartbeat, MsgPropose, MsgRequestPreVote, MsgRequestVote, MsgTimeoutNow};
-        let none = Blocked::default();
+        let none = BlockedMessageKinds::default();
         for (blocked, dropped) in [
-            (Blocked { campaigns: true, ..none }, &[MsgTimeoutNow][..]),
-            (Blocked { votes: true, ..none }, &[MsgRequestVote, MsgRequestPreVote]),
-            (Blocked { appends: true, ..none }, &[MsgAppend]),
-            (Blocked { proposals: true, ..none }, &[MsgPropose]),
+            (BlockedMessageKinds { campaigns: true, ..none }, &[MsgTimeoutNow][..]),
+            (BlockedMessageKinds { votes: true, ..none }, &[MsgRequestVote, MsgRequestPreVote]),
+            (BlockedMessageKinds { appends: true, ..none }, &[MsgAppend]),
+            (BlockedMessageKinds { proposals: true, ..none }, &[MsgPropose]),
         ] {
             for kind in [MsgAppend, MsgHeartbeat, MsgPropose, MsgRequestPreVote, MsgRequestVote, MsgTimeoutNow] {
                 assert_eq!(admits(message(kind), blocked), !dropped.contains(&kind), "{kind:?} with {blocked:?}");
             }
         }
         let transfer = Message { context: CAMPAIGN_TRANSFER.to_vec(), ..message(MsgRequestVote) };
-        assert!(admits(transfer, Blocked { votes: true, ..none }));
+        assert!(admits(transfer, BlockedMessageKinds { votes: true, ..none }));
     }
 
     #[test]
     fn a_message_for_another_member_is_dropped_unchecked() {
-        assert!(!admits(Message { to: 3, commit: 99, ..message(MessageType::MsgHeartbeat) }, Blocked::default()));
+        assert!(!admits(
+            Message { to: 3, commit: 99, ..message(MessageType::MsgHeartbeat) },
+            BlockedMessageKinds::default()
+        ));
     }
 
     #[test]
@@ -196,10 +199,10 @@ mod tests {
         for _ in 0..3 {
             let entries = vec![Entry { data: vec![0; 10], ..Entry::default() }];
             let forwarded = Message { entries, ..message(MessageType::MsgPropose) };
-            assert!(filter.admit(&raft, forwarded, Blocked::default()).expect("consistent").is_none());
+            assert!(filter.admit(&raft, forwarded, BlockedMessageKinds::default()).expect("consistent").is_none());
         }
-        assert!(filter.take_held(&raft).is_empty());
+        assert!(filter.take_held_proposals(&raft).is_empty());
         raft.abort_leader_transfer();
-        assert_eq!(filter.take_held(&raft).len(), 2);
+        assert_eq!(filter.take_held_proposals(&raft).len(), 2);
     }
 }

@@ -81,14 +81,14 @@ mod snapshot_installer;
 mod tests;
 mod threads;
 
-pub use apply::replay;
+pub use apply::replay_entry;
 pub use config::{Config, MAX_APPLIED_BYTES, MAX_UNSAVED_BYTES, MAX_WAITING_BYTES};
 pub use effects::OutgoingSnapshot;
 pub use entry::{leave_joint_entry, member_change_entry};
 pub use handle::{Handle, ProposalResult};
 pub use input::{Input, ReceivedSnapshot};
 pub use log_view::Retention;
-pub use log_writer::to_log;
+pub use log_writer::entry_to_log;
 pub use node::{NodeDependencies, Transport, start};
 pub use propose::MAX_PROPOSAL_BYTES;
 pub use threads::RaftThread;

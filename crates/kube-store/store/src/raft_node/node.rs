@@ -16,7 +16,7 @@ use tokio_util::sync::CancellationToken;
 use super::checkpointer;
 use super::config::Config;
 use super::core::Core;
-use super::effects::{CheckpointJob, Delivery, OutgoingSnapshot, Write};
+use super::effects::{CheckpointJob, ClientNotification, OutgoingSnapshot, WalWrite};
 use super::handle::Handle;
 use super::input::Input;
 use super::log_writer::Log;
@@ -30,7 +30,7 @@ const MAX_INPUTS: usize = 1_024;
 const MAX_INPUT_BYTES: usize = 32 << 20;
 /// A removed member keeps running for this many election timeouts, without serving clients. Its peers may need its
 /// votes or acknowledgments to learn that the removal is committed.
-const REMOVED_ELECTIONS: u32 = 3;
+const REMOVAL_GRACE_ELECTION_TIMEOUTS: u32 = 3;
 
 /// The time that the peer links get to write their queued messages before a slow command is applied.
 const SEND_DELAY: Duration = Duration::from_millis(2);
@@ -44,7 +44,7 @@ pub trait Transport: Send {
     /// Opens links to the members that have none.
     fn add_members(&self, members: &[pb::Member]);
     /// Closes the links to all peers that are not in `members`, after sending what is queued.
-    fn remove_others(&self, members: &[pb::Member]);
+    fn retain_members(&self, members: &[pb::Member]);
     /// Reports that this member was removed.
     fn set_removed(&self);
 }
@@ -77,7 +77,7 @@ pub fn start(
     let core = Core::new(config, shared.clone(), recovered, rand::random())?;
     let next_tick = Instant::now() + tick;
     let (deliveries, deliveries_rx) = unbounded_channel();
-    tokio::spawn(deliver(deliveries_rx, shared.clone()));
+    tokio::spawn(notify_clients(deliveries_rx, shared.clone()));
     let election_ticks = u32::try_from(config.election_ticks).unwrap_or(u32::MAX);
     let handle = Handle::new(inputs_tx.clone(), tick.saturating_mul(election_ticks));
     let log = Arc::new(Log { wal: wal.into(), queued: 0.into(), metrics: shared.metrics.clone() });
@@ -90,12 +90,12 @@ pub fn start(
         spawn("log", move || writer_log.run(&writes_rx, &writer_inputs))?,
         spawn("checkpoint", move || checkpointer::run(checkpoint, &jobs_rx, &checkpoint_inputs, &metrics))?,
     ];
-    Ok((handle, raft.begin(node, inputs_tx, others)))
+    Ok((handle, raft.run_node(node, inputs_tx, others)))
 }
 
 /// Notifies clients until the Raft thread exits. The queue needs no limit, because the number of requests in flight is
 /// limited and each waits for its notification.
-async fn deliver(mut deliveries: UnboundedReceiver<Delivery>, shared: Arc<SharedState>) {
+async fn notify_clients(mut deliveries: UnboundedReceiver<ClientNotification>, shared: Arc<SharedState>) {
     while let Some(delivery) = deliveries.recv().await {
         delivery.deliver(&shared.hub);
     }
@@ -106,9 +106,9 @@ pub(super) struct Node {
     inputs: UnboundedReceiver<Input>,
     log: Arc<Log>,
     syncing: Arc<RwLock<bool>>,
-    writes: Sender<Write>,
+    writes: Sender<WalWrite>,
     jobs: Sender<CheckpointJob>,
-    deliveries: UnboundedSender<Delivery>,
+    deliveries: UnboundedSender<ClientNotification>,
     peers: Box<dyn Transport>,
     failed: CancellationToken,
     tick: Duration,
@@ -127,23 +127,23 @@ impl Node {
     }
 
     async fn drive(&mut self) -> Result<()> {
-        self.core.begin()?;
+        self.core.campaign_if_sole()?;
         let ticks = u32::try_from(self.core.config.election_ticks).unwrap_or(u32::MAX);
-        let grace = self.tick.saturating_mul(ticks).saturating_mul(REMOVED_ELECTIONS);
+        let grace = self.tick.saturating_mul(ticks).saturating_mul(REMOVAL_GRACE_ELECTION_TIMEOUTS);
         loop {
-            let done = self.core.drive()?;
-            if self.write_directly()? {
+            let done = self.core.process_inputs()?;
+            if self.write_wal_inline()? {
                 continue;
             }
             let has_appends = self.core.effects.messages.iter().any(|m| m.msg_type() == MessageType::MsgAppend);
             let deliveries = std::mem::take(&mut self.core.effects.deliveries);
             let executed = self.execute_effects();
-            self.queue_deliveries(deliveries, has_appends).await;
+            self.queue_notifications(deliveries, has_appends).await;
             executed?;
             if done || self.removed_at.is_some_and(|at| at.elapsed() > grace) {
                 return Ok(());
             }
-            if self.core.has_deferred() {
+            if self.core.has_deferred_entries() {
                 // The peer connections run on this thread, so sleeping lets them send their queued messages.
                 tokio::time::sleep(SEND_DELAY).await;
                 continue;
@@ -154,9 +154,9 @@ impl Node {
 
     /// Writes a single entry on this thread if a sole member has nothing else to do, which saves two thread wake-ups.
     /// Returns whether it did. Under load the log thread writes, so that applying and syncing overlap.
-    fn write_directly(&mut self) -> Result<bool> {
+    fn write_wal_inline(&mut self) -> Result<bool> {
         let effects = &mut self.core.effects;
-        let is_single = matches!(&effects.writes[..], [Write::Append { entries, .. }] if entries.len() == 1);
+        let is_single = matches!(&effects.writes[..], [WalWrite::Append { entries, .. }] if entries.len() == 1);
         let is_idle = effects.deliveries.is_empty() && effects.messages.is_empty() && effects.jobs.is_empty();
         if !(is_single && is_idle && self.core.shared.status.can_skip_read_index())
             || self.log.queued.load(Ordering::Acquire) > 0
@@ -170,13 +170,13 @@ impl Node {
         }
         *syncing = true;
         drop(syncing);
-        let Some(Write::Append { number, entries, hard_state }) = effects.writes.pop() else {
+        let Some(WalWrite::Append { number, entries, hard_state }) = effects.writes.pop() else {
             unreachable!("matched above")
         };
         let appended = self.log.append_now(entries, &hard_state);
         *self.syncing.write() = false;
         appended?;
-        self.core.take(Input::Persisted { number })?;
+        self.core.handle_input(Input::Persisted { number })?;
         Ok(true)
     }
 
@@ -192,7 +192,7 @@ impl Node {
         }
         // Close links only now, so that a removed member still gets the messages above.
         if let Some(members) = &effects.members {
-            self.peers.remove_others(members);
+            self.peers.retain_members(members);
         }
         if effects.lost_leadership {
             self.peers.cancel_snapshots();
@@ -219,7 +219,7 @@ impl Node {
 
     /// Queues client notifications, after yielding so that peer messages leave first. The thread that is woken here may
     /// take this thread's CPU, and the followers' watchers would then wait until all of the leader's are served.
-    async fn queue_deliveries(&mut self, deliveries: Vec<Delivery>, has_appends: bool) {
+    async fn queue_notifications(&mut self, deliveries: Vec<ClientNotification>, has_appends: bool) {
         if has_appends && !deliveries.is_empty() {
             tokio::task::yield_now().await;
         }
@@ -244,9 +244,9 @@ impl Node {
         let mut next = self.next_input().await;
         let (mut taken, mut bytes) = (0, 0);
         while let Some(input) = next {
-            bytes += input.bytes();
+            bytes += input.log_bytes();
             taken += 1;
-            self.core.take(input)?;
+            self.core.handle_input(input)?;
             let more = taken < MAX_INPUTS && bytes < MAX_INPUT_BYTES;
             next = more.then(|| self.inputs.try_recv().ok()).flatten();
         }
@@ -255,7 +255,7 @@ impl Node {
 
     /// Waits for an input, or for the next tick if the core needs ticks.
     async fn next_input(&mut self) -> Option<Input> {
-        if !self.core.needs_clock() {
+        if !self.core.needs_ticks() {
             return Some(self.inputs.recv().await.unwrap_or(Input::Stop));
         }
         let input = timeout_at(self.next_tick, self.inputs.recv()).await;

@@ -10,7 +10,7 @@ use std::collections::HashMap;
 use raft::prelude::{Entry, Message, MessageType};
 use raft::{Raft, StateRole, Storage};
 
-use super::entry::{self, RequestIds, context_id, id_context, is_conf_change};
+use super::entry::{self, RequestIds, decode_request_id, encode_request_id, is_conf_change};
 use super::handle::Proposal;
 use crate::error::RequestError;
 use crate::pb::kvraft::{Command, command::Op};
@@ -82,7 +82,7 @@ impl Proposals {
         for mut proposal in proposals {
             let id = request_ids.generate();
             let command = Command { op: Some(proposal.op) };
-            entries.push(entry::encode(&command, id_context(id)));
+            entries.push(entry::encode(&command, encode_request_id(id)));
             proposal.op = command.op.expect("put there above");
             self.in_flight.insert(id, InFlight { proposal, term: raft.term });
             ids.push(id);
@@ -108,7 +108,7 @@ impl Proposals {
     pub fn bind_to_term(&mut self, mut messages: Vec<Message>, term: u64, leader: u64) -> Vec<Message> {
         for message in messages.iter_mut().filter(|m| m.msg_type() == MessageType::MsgPropose) {
             message.term = term;
-            for id in message.entries.iter().filter_map(|entry| context_id(&entry.context)) {
+            for id in message.entries.iter().filter_map(|entry| decode_request_id(&entry.context)) {
                 if message.to != leader {
                     self.queued.extend(self.in_flight.remove(&id).map(|in_flight| in_flight.proposal));
                 } else if let Some(in_flight) = self.in_flight.get_mut(&id) {
@@ -121,7 +121,7 @@ impl Proposals {
     }
 
     /// Queues the proposals of earlier terms again, in order. Safe only after an entry of `term` has been applied.
-    pub fn retry_before(&mut self, term: u64) {
+    pub fn retry_earlier_terms(&mut self, term: u64) {
         let mut lost: Vec<_> = self.in_flight.extract_if(|_, in_flight| in_flight.term < term).collect();
         lost.sort_unstable_by_key(|(id, _)| *id);
         let proposals = lost.into_iter().map(|(_, in_flight)| in_flight.proposal);
@@ -136,12 +136,12 @@ impl Proposals {
 
     /// The command of `entry`, if it is in flight on this member.
     pub fn command_of(&self, entry: &Entry) -> Option<&Op> {
-        self.in_flight.get(&context_id(&entry.context)?).map(|in_flight| &in_flight.proposal.op)
+        self.in_flight.get(&decode_request_id(&entry.context)?).map(|in_flight| &in_flight.proposal.op)
     }
 
     /// Removes the proposal of the entry with this context, if it is in flight on this member.
-    pub fn complete(&mut self, context: &[u8]) -> Option<Proposal> {
-        self.in_flight.remove(&context_id(context)?).map(|in_flight| in_flight.proposal)
+    pub fn take_in_flight(&mut self, context: &[u8]) -> Option<Proposal> {
+        self.in_flight.remove(&decode_request_id(context)?).map(|in_flight| in_flight.proposal)
     }
 }
 
@@ -182,7 +182,7 @@ fn split_by_size(entries: Vec<Entry>) -> Vec<Vec<Entry>> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::raft_node::fixtures::{leader, proposal, put_of};
+    use crate::raft_node::fixtures::{leader, proposal, put_op};
 
     fn queued(proposals: &Proposals) -> Vec<Op> {
         proposals.queued.iter().map(|proposal| proposal.op.clone()).collect()
@@ -192,17 +192,17 @@ mod tests {
     fn only_unapplied_proposals_of_earlier_terms_are_retried() {
         let mut proposals = Proposals::default();
         let [_a, _b, canceled, _d] = ["a", "b", "c", "d"].map(|key| {
-            let (proposal, answered) = proposal(put_of(key));
+            let (proposal, answered) = proposal(put_op(key));
             proposals.push(proposal);
             answered
         });
         proposals.propose_queued(&mut leader(), &mut RequestIds::starting_at(1));
-        assert_eq!(proposals.complete(&id_context(1)).map(|applied| applied.op), Some(put_of("a")));
+        assert_eq!(proposals.take_in_flight(&encode_request_id(1)).map(|applied| applied.op), Some(put_op("a")));
         drop(canceled);
-        proposals.retry_before(1);
+        proposals.retry_earlier_terms(1);
         assert!(!proposals.has_queued(), "they can still commit");
-        proposals.retry_before(2);
-        assert_eq!((queued(&proposals), proposals.in_flight()), (vec![put_of("b"), put_of("d")], 0));
+        proposals.retry_earlier_terms(2);
+        assert_eq!((queued(&proposals), proposals.in_flight()), (vec![put_op("b"), put_op("d")], 0));
     }
 
     #[test]
@@ -210,7 +210,7 @@ mod tests {
         for (current_leader, sent_in, requeued) in [(2, vec![3], false), (3, vec![], true)] {
             let (mut proposals, mut raft) = (Proposals::default(), leader());
             raft.become_follower(2, 2);
-            proposals.push(proposal(put_of("a")).0);
+            proposals.push(proposal(put_op("a")).0);
             proposals.propose_queued(&mut raft, &mut RequestIds::starting_at(1));
             let sent = proposals.bind_to_term(std::mem::take(&mut raft.msgs), 3, current_leader);
             assert_eq!(Vec::from_iter(sent.iter().map(|message| message.term)), sent_in);
@@ -222,7 +222,7 @@ mod tests {
     fn a_proposal_that_raft_drops_is_refused() {
         let (mut proposals, mut raft) = (Proposals::default(), leader());
         raft.become_follower(2, raft::INVALID_ID);
-        let (proposal, mut answered) = proposal(put_of("a"));
+        let (proposal, mut answered) = proposal(put_op("a"));
         proposals.push(proposal);
         proposals.propose_queued(&mut raft, &mut RequestIds::starting_at(1));
         assert!(matches!(answered.try_recv(), Ok(Err(RequestError::NoLeader))));

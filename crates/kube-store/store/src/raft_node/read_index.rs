@@ -9,7 +9,7 @@ use std::collections::HashMap;
 use raft::{Raft, ReadState, StateRole, Storage};
 use tokio::sync::oneshot;
 
-use super::entry::context_id;
+use super::entry::decode_request_id;
 
 /// A request without a response after this many ticks is considered lost and is sent again.
 const RETRY_TICKS: u64 = 5;
@@ -56,7 +56,7 @@ impl ReadIndexQueue {
 
     /// Handles Raft's response to a request. A response to a request that was already retried is ignored.
     pub fn on_response(&mut self, response: &ReadState) {
-        if let Some((_, batch)) = context_id(&response.request_ctx).and_then(|id| self.requested.remove(&id)) {
+        if let Some((_, batch)) = decode_request_id(&response.request_ctx).and_then(|id| self.requested.remove(&id)) {
             self.confirmed.push((response.index, batch));
         }
     }
@@ -99,7 +99,7 @@ impl ReadIndexQueue {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::raft_node::entry::id_context;
+    use crate::raft_node::entry::encode_request_id;
     use crate::raft_node::fixtures::leader;
 
     fn read(reads: &mut ReadIndexQueue) -> oneshot::Receiver<()> {
@@ -109,7 +109,7 @@ mod tests {
     }
 
     fn respond(reads: &mut ReadIndexQueue, id: u64, index: u64) {
-        reads.on_response(&ReadState { index, request_ctx: id_context(id) });
+        reads.on_response(&ReadState { index, request_ctx: encode_request_id(id) });
     }
 
     fn readable(reads: &mut ReadIndexQueue, applied: u64) -> Option<(u64, usize)> {

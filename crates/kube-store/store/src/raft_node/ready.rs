@@ -14,7 +14,7 @@ use raftlog::EntryId;
 use super::apply::{Applier, may_be_slow};
 use super::core::Core;
 use super::durability::is_safe_before_sync;
-use super::effects::{CapturedState, CheckpointJob, Delivery, Effects, OutgoingSnapshot, Write};
+use super::effects::{CapturedState, CheckpointJob, ClientNotification, Effects, OutgoingSnapshot, WalWrite};
 use super::followers::is_sole_member;
 use super::log_view::{FollowerLag, LogView, bytes_of};
 use super::snapshot_installer::WalReset;
@@ -28,16 +28,16 @@ const SLOW_APPLY_MS: u64 = 100;
 impl Core {
     /// Processes every available `Ready`, then publishes Raft's status.
     pub(super) fn process_readies(&mut self) -> Result<()> {
-        while !self.has_deferred() {
+        while !self.has_deferred_entries() {
             let limit = self.apply_limit();
-            if !with_persisted(&mut self.node, limit, |node| node.has_ready()) {
+            if !with_persisted_index(&mut self.node, limit, |node| node.has_ready()) {
                 break;
             }
             if self.checkpoints.is_in_progress() && self.node.snap().is_some() {
                 // Installing the snapshot needs a checkpoint, and only one is written at a time.
                 return Ok(());
             }
-            let ready = with_persisted(&mut self.node, limit, RawNode::ready);
+            let ready = with_persisted_index(&mut self.node, limit, RawNode::ready);
             self.process_ready(ready)?;
         }
         capture_snapshot_if_wanted(self.node.mut_store(), &self.shared);
@@ -54,7 +54,7 @@ impl Core {
         if self.snapshots.is_unreported() || self.node.snap().is_some() {
             return log.persisted;
         }
-        self.conf_changes.limit(log.committed.min(log.unstable.offset.saturating_sub(1)))
+        self.conf_changes.limit_apply_index(log.committed.min(log.unstable.offset.saturating_sub(1)))
     }
 
     fn process_ready(&mut self, mut ready: Ready) -> Result<()> {
@@ -102,15 +102,15 @@ impl Core {
         if self.durability.is_vote_durable(number) {
             send(&mut self.node, &mut self.effects, leader_messages);
         } else {
-            self.durability.hold(number, leader_messages);
+            self.durability.hold_until_durable(number, leader_messages);
         }
-        self.durability.hold(number, after_sync);
+        self.durability.hold_until_durable(number, after_sync);
 
         // 4. Submit the WAL write.
         if snapshot.is_some() || must_write {
             self.durability.on_submitted(number);
             self.conf_changes.on_submitted(number, hard_state.commit);
-            let write = Write::Append { number, entries, hard_state };
+            let write = WalWrite::Append { number, entries, hard_state };
             if let Some(metadata) = snapshot {
                 // A `Ready` with a snapshot has no committed entries.
                 self.install_snapshot(EntryId { index: metadata.index, term: metadata.term }, number)?;
@@ -134,9 +134,9 @@ impl Core {
         self.apply(committed)
     }
 
-    fn write_wal(&mut self, write: Write) {
+    fn write_wal(&mut self, write: WalWrite) {
         let Some(write) = self.snapshots.buffer_if_saving(write) else { return };
-        if let Write::Append { number, entries, .. } = &write {
+        if let WalWrite::Append { number, entries, .. } = &write {
             self.disk.on_submitted(*number, entries.iter().map(bytes_of).sum(), self.clock.now());
         }
         self.effects.writes.push(write);
@@ -174,13 +174,13 @@ impl Core {
         self.checkpoints.set_unsaved(batch.unsaved);
         let first_needed = self.followers.first_needed_index(&self.node.raft, &self.clock);
         if let Some(term) = batch.new_term {
-            self.proposals.retry_before(term);
+            self.proposals.retry_earlier_terms(term);
         }
         if self.shared.lessor.now_ms() - began_ms > SLOW_APPLY_MS {
             self.shared.metrics.slow_applies.inc();
         }
         let durable = self.node.raft.raft_log.persisted;
-        with_persisted(&mut self.node, durable.max(last), |node| node.advance_apply_to(last));
+        with_persisted_index(&mut self.node, durable.max(last), |node| node.advance_apply_to(last));
         // Unsynced entries stay in memory, because Raft looks them up when their sync is reported.
         self.node
             .mut_store()
@@ -194,9 +194,9 @@ impl Core {
     /// Replaces the state with the received snapshot and starts to save it as a checkpoint.
     fn install_snapshot(&mut self, entry_id: EntryId, number: u64) -> Result<()> {
         let state = self.snapshots.begin(entry_id, number)?;
-        let head = Head { installed: true, ..state.head() };
+        let head = Head { installed: true, ..state.checkpoint_header() };
         let (written, written_bytes) = (state.kv.snapshot(), state.kv.size_bytes());
-        let changes = mvcc::Unsaved { written, written_bytes, ..mvcc::Unsaved::default() };
+        let changes = mvcc::UnsavedChanges { written, written_bytes, ..mvcc::UnsavedChanges::default() };
         let revision = state.kv.revision();
         tracing::info!(index = entry_id.index, revision, "installing a snapshot from the leader");
         self.effects.members = Some(state.member_list());
@@ -205,7 +205,7 @@ impl Core {
             self.shared.authenticator.reset_to(&state.auth);
             std::mem::replace(&mut *current, *state)
         };
-        self.effects.deliveries.push(Delivery::SnapshotInstalled { revision });
+        self.effects.deliveries.push(ClientNotification::SnapshotInstalled { revision });
         // The snapshot may or may not include these proposals, so they cannot be retried.
         self.proposals.refuse_in_flight(RequestError::TimedOut);
         self.checkpoints.begin_for_snapshot(head.applied_index);
@@ -218,12 +218,12 @@ impl Core {
     pub(super) fn on_checkpoint_saved(&mut self, saved: EntryId) {
         self.checkpoints.on_saved();
         let Some(WalReset { entry_id, number, writes }) = self.snapshots.on_checkpoint_saved() else {
-            self.effects.writes.push(Write::Truncate(saved));
+            self.effects.writes.push(WalWrite::Truncate(saved));
             return;
         };
         self.shared.metrics.snapshots_installing.store(0, Ordering::Relaxed);
         self.checkpoints.on_wal_reset(number);
-        self.effects.writes.push(Write::Reset(entry_id));
+        self.effects.writes.push(WalWrite::Reset(entry_id));
         writes.into_iter().for_each(|write| self.write_wal(write));
     }
 
@@ -253,7 +253,7 @@ impl Core {
 /// index, so this is how entries are applied before the local sync.
 ///
 /// Replace this with `max_apply_unpersisted_log_limit` once a release of raft-rs has that setting.
-fn with_persisted<T>(node: &mut RawNode<LogView>, index: u64, act: impl FnOnce(&mut RawNode<LogView>) -> T) -> T {
+fn with_persisted_index<T>(node: &mut RawNode<LogView>, index: u64, act: impl FnOnce(&mut RawNode<LogView>) -> T) -> T {
     let persisted = std::mem::replace(&mut node.raft.raft_log.persisted, index);
     let result = act(node);
     node.raft.raft_log.persisted = persisted;
@@ -267,7 +267,7 @@ fn send(node: &mut RawNode<LogView>, effects: &mut Effects, messages: Vec<Messag
             effects.messages.push(message);
             continue;
         }
-        match node.store().captured() {
+        match node.store().snapshot_state() {
             Some(captured) => effects.snapshots.push(OutgoingSnapshot { captured, message }),
             None => node.report_snapshot(message.to, raft::SnapshotStatus::Failure),
         }
@@ -278,7 +278,7 @@ fn send(node: &mut RawNode<LogView>, effects: &mut Effects, messages: Vec<Messag
 fn capture_snapshot_if_wanted(log: &mut LogView, shared: &SharedState) {
     if log.wants_snapshot() {
         let state = shared.state.read();
-        log.set_captured(CapturedState { head: state.head(), records: state.kv.snapshot() });
+        log.set_snapshot_state(CapturedState { head: state.checkpoint_header(), records: state.kv.snapshot() });
     }
 }
 

@@ -14,7 +14,7 @@ use raft::prelude::{Message, Snapshot};
 use raftlog::EntryId;
 use tokio::sync::OwnedMutexGuard;
 
-use super::effects::Write;
+use super::effects::WalWrite;
 use super::input::ReceivedSnapshot;
 use crate::state::State;
 
@@ -25,7 +25,7 @@ pub struct WalReset {
     /// The `Ready` that contained the snapshot.
     pub number: u64,
     /// The writes of that `Ready` and of later ones.
-    pub writes: Vec<Write>,
+    pub writes: Vec<WalWrite>,
 }
 
 #[derive(Default)]
@@ -67,7 +67,7 @@ impl SnapshotInstaller {
     }
 
     /// Buffers a WAL write while a snapshot is being saved. Otherwise returns it to be submitted now.
-    pub fn buffer_if_saving(&mut self, write: Write) -> Option<Write> {
+    pub fn buffer_if_saving(&mut self, write: WalWrite) -> Option<WalWrite> {
         let Some((reset, _)) = &mut self.saving else { return Some(write) };
         reset.writes.push(write);
         None
@@ -120,8 +120,8 @@ mod tests {
         Snapshot { metadata: Some(metadata), ..Snapshot::default() }
     }
 
-    fn append(number: u64) -> Write {
-        Write::Append { number, entries: Vec::new(), hard_state: HardState::default() }
+    fn append(number: u64) -> WalWrite {
+        WalWrite::Append { number, entries: Vec::new(), hard_state: HardState::default() }
     }
 
     #[test]
@@ -134,7 +134,7 @@ mod tests {
         assert!(snapshots.blocks_appends() && receiving.try_lock().is_err());
 
         let reset = snapshots.on_checkpoint_saved().expect("it was being saved");
-        assert!(matches!(reset.writes[..], [Write::Append { number: 5, .. }, Write::Append { number: 6, .. }]));
+        assert!(matches!(reset.writes[..], [WalWrite::Append { number: 5, .. }, WalWrite::Append { number: 6, .. }]));
         assert!(snapshots.buffer_if_saving(append(7)).is_some() && receiving.try_lock().is_ok());
 
         assert_eq!((snapshots.on_wal_synced(4), snapshots.is_unreported()), (None, true));

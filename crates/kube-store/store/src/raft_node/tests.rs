@@ -11,8 +11,8 @@ use raft::{ProgressState, StateRole};
 use super::Retention;
 use super::config::{Config, MAX_APPLIED_BYTES};
 use super::core::Core;
-use super::effects::{Delivery, Effects, Write};
-use super::fixtures::{proposal, proposal_in, put_of};
+use super::effects::{ClientNotification, Effects, WalWrite};
+use super::fixtures::{proposal, proposal_in_term, put_op};
 use super::input::Input;
 use crate::authenticator::Authenticator;
 use crate::error::RequestError;
@@ -30,8 +30,8 @@ mod shutdown;
 /// Returns a sole member that is the leader.
 fn leader(snapshot_count: u64) -> Core {
     let mut core = member(vec![1], snapshot_count);
-    core.begin().expect("alone");
-    core.drive().expect("elected");
+    core.campaign_if_sole().expect("alone");
+    core.process_inputs().expect("elected");
     core
 }
 
@@ -52,7 +52,7 @@ fn member_that_takes(max_applied_bytes: u64, voters: Vec<u64>, snapshot_count: u
         max_unsaved_bytes: 1 << 20,
         max_waiting_bytes: 1 << 20,
         max_applied_bytes,
-        retention: Retention::of(100),
+        retention: Retention::from_catchup_entries(100),
     };
     Core::new(config, shared, raftlog::Recovered::default(), 1).expect("nothing is there")
 }
@@ -61,14 +61,14 @@ fn member_that_takes(max_applied_bytes: u64, voters: Vec<u64>, snapshot_count: u
 fn hear(core: &mut Core, kind: MessageType, term: u64, index: u64) {
     let mut message = Message { from: 2, to: 1, term, index, ..Message::default() };
     message.set_msg_type(kind);
-    core.take(Input::Messages(vec![message])).expect("taken");
-    core.drive().expect("goes on");
+    core.handle_input(Input::Messages(vec![message])).expect("taken");
+    core.process_inputs().expect("goes on");
 }
 
 /// Elects member 1 with member 2's vote.
 fn elect(core: &mut Core) {
     core.node.campaign().expect("it may");
-    core.drive().expect("asks");
+    core.process_inputs().expect("asks");
     persist(core);
     hear(core, MessageType::MsgRequestPreVoteResponse, 1, 0);
     persist(core);
@@ -86,15 +86,15 @@ fn the_commit_index_is_sent_before_a_slow_apply() {
     for (range_end, defers) in [("", false), ("z", true)] {
         let all = pb::DeleteRangeRequest { key: "a".into(), range_end: range_end.into(), ..Default::default() };
         let (proposal, _answered) = proposal(Op::DeleteRange(all));
-        core.take(Input::Propose(proposal)).expect("taken");
-        core.drive().expect("proposed");
+        core.handle_input(Input::Propose(proposal)).expect("taken");
+        core.process_inputs().expect("proposed");
         persist(&mut core);
         core.effects.messages.clear();
         hear(&mut core, MessageType::MsgAppendResponse, 1, applied + 1);
         assert!(core.effects.messages.iter().any(|m| m.to == 2 && m.commit == applied + 1));
-        assert_eq!(core.has_deferred(), defers, "{range_end:?}");
+        assert_eq!(core.has_deferred_entries(), defers, "{range_end:?}");
         assert_eq!(core.shared.state.read().applied.index == applied, defers, "{range_end:?}");
-        core.drive().expect("goes on");
+        core.process_inputs().expect("goes on");
         applied += 1;
         assert_eq!(core.shared.state.read().applied.index, applied);
     }
@@ -106,9 +106,9 @@ fn a_proposal_bound_to_a_past_term_is_rejected() {
     let term = core.node.raft.term;
     for (bound_to, refused) in [(term - 1, true), (term, false)] {
         let revocation = Op::LeaseRevoke(pb::LeaseRevokeRequest { id: 1 });
-        let (proposal, mut answered) = proposal_in(Some(bound_to), revocation);
-        core.take(Input::Propose(proposal)).expect("taken");
-        core.drive().expect("proposed");
+        let (proposal, mut answered) = proposal_in_term(Some(bound_to), revocation);
+        core.handle_input(Input::Propose(proposal)).expect("taken");
+        core.process_inputs().expect("proposed");
         let answer = answered.try_recv();
         assert_eq!(matches!(answer, Ok(Err(RequestError::NotLeader))), refused, "bound to term {bound_to}");
     }
@@ -118,11 +118,11 @@ fn a_proposal_bound_to_a_past_term_is_rejected() {
 /// Reports all pending writes as synced.
 fn persist(core: &mut Core) {
     for write in std::mem::take(&mut core.effects.writes) {
-        if let Write::Append { number, .. } = write {
-            core.take(Input::Persisted { number }).expect("taken");
+        if let WalWrite::Append { number, .. } = write {
+            core.handle_input(Input::Persisted { number }).expect("taken");
         }
     }
-    core.drive().expect("goes on");
+    core.process_inputs().expect("goes on");
 }
 
 /// Raft silently drops forwarded proposals during a leadership transfer.
@@ -133,9 +133,9 @@ fn abandoned_proposals_are_dropped() {
     let (waiting, _answered) = proposal(lease());
     let (given_up, answered) = proposal(lease());
     for proposal in [waiting, given_up] {
-        core.take(Input::Propose(proposal)).expect("taken");
+        core.handle_input(Input::Propose(proposal)).expect("taken");
     }
-    core.drive().expect("proposed");
+    core.process_inputs().expect("proposed");
     drop(answered);
     assert_eq!(core.proposals.in_flight(), 2);
     core.tick();
@@ -155,9 +155,9 @@ fn a_checkpoint_is_due_after_entries_or_after_the_records_of_large_ones() {
             };
             let txn = pb::TxnRequest { success: (0..puts).map(put).collect(), ..pb::TxnRequest::default() };
             let (proposal, _answered) = proposal(Op::Txn(txn));
-            core.take(Input::Propose(proposal)).expect("taken");
+            core.handle_input(Input::Propose(proposal)).expect("taken");
         }
-        core.drive().expect("proposed");
+        core.process_inputs().expect("proposed");
         persist(&mut core);
         assert_eq!(core.shared.state.read().kv.revision(), 1 + entries as i64);
         assert_eq!(!core.effects.jobs.is_empty(), due, "{entries} entries of {puts} puts");
@@ -177,7 +177,10 @@ fn said(core: &Core, kind: MessageType) -> usize {
 fn heartbeat_responses_do_not_wait_for_the_wal() {
     let mut core = member(vec![1, 2, 3], 1_000);
     hear(&mut core, MessageType::MsgHeartbeat, 3, 0);
-    assert!(core.effects.writes.iter().any(|write| matches!(write, Write::Append { .. })), "the term is to be written");
+    assert!(
+        core.effects.writes.iter().any(|write| matches!(write, WalWrite::Append { .. })),
+        "the term is to be written"
+    );
     assert_eq!(said(&core, MessageType::MsgHeartbeatResponse), 1);
     hear(&mut core, MessageType::MsgAppend, 3, 0);
     assert_eq!(said(&core, MessageType::MsgAppendResponse), 0, "a promise waits");
@@ -197,8 +200,8 @@ fn heartbeats_are_answered_during_a_snapshot_install() {
     let snapshot = Some(Snapshot { metadata, ..Snapshot::default() });
     let mut message = Message { from: 2, to: 1, term: 2, snapshot, ..Message::default() };
     message.set_msg_type(MessageType::MsgSnapshot);
-    core.take(Input::Snapshot(message, state.into())).expect("taken");
-    core.drive().expect("begins");
+    core.handle_input(Input::Snapshot(message, state.into())).expect("taken");
+    core.process_inputs().expect("begins");
     assert_eq!((core.effects.jobs.len(), core.effects.writes.len()), (1, 0), "the log waits for the checkpoint");
     for heartbeat in 1..=3 {
         hear(&mut core, MessageType::MsgHeartbeat, 2, 0);
@@ -207,9 +210,9 @@ fn heartbeats_are_answered_during_a_snapshot_install() {
     // A new term is written after the snapshot.
     hear(&mut core, MessageType::MsgHeartbeat, 3, 0);
     assert_eq!((core.effects.writes.len(), said(&core, MessageType::MsgAppendResponse)), (0, 0));
-    core.take(Input::Checkpointed(raftlog::EntryId { index: INDEX, term: 2 })).expect("taken");
-    core.drive().expect("goes on");
-    assert!(matches!(core.effects.writes[..], [Write::Reset(_), Write::Append { .. }, Write::Append { .. }]));
+    core.handle_input(Input::Checkpointed(raftlog::EntryId { index: INDEX, term: 2 })).expect("taken");
+    core.process_inputs().expect("goes on");
+    assert!(matches!(core.effects.writes[..], [WalWrite::Reset(_), WalWrite::Append { .. }, WalWrite::Append { .. }]));
     persist(&mut core);
     assert_eq!(core.node.raft.raft_log.applied, INDEX);
 }
@@ -218,7 +221,7 @@ fn heartbeats_are_answered_during_a_snapshot_install() {
 fn elected() -> Core {
     let mut core = member(vec![1, 2, 3], 1_000);
     core.node.campaign().expect("it may");
-    core.drive().expect("asks");
+    core.process_inputs().expect("asks");
     persist(&mut core);
     for kind in [MessageType::MsgRequestPreVoteResponse, MessageType::MsgRequestVoteResponse] {
         hear(&mut core, kind, 1, 0);
@@ -268,8 +271,8 @@ fn committed(core: &mut Core, kinds: &[EntryType]) {
     let entries: Vec<Entry> = entries.collect();
     let mut message = Message { from: 2, to: 1, term: 1, commit: entries.len() as u64, entries, ..Message::default() };
     message.set_msg_type(MessageType::MsgAppend);
-    core.take(Input::Messages(vec![message])).expect("taken");
-    core.drive().expect("goes on");
+    core.handle_input(Input::Messages(vec![message])).expect("taken");
+    core.process_inputs().expect("goes on");
 }
 
 /// A delayed proposal, perhaps from before an election, would otherwise be applied after later acknowledged writes.
@@ -278,8 +281,8 @@ fn a_forwarded_command_is_for_the_leader_of_its_term() {
     let mut follower = member(vec![1, 2, 3], 1_000);
     hear(&mut follower, MessageType::MsgHeartbeat, 1, 0);
     let (command, _answered) = proposal(Op::LeaseRevoke(pb::LeaseRevokeRequest { id: 1 }));
-    follower.take(Input::Propose(command)).expect("taken");
-    follower.drive().expect("forwards");
+    follower.handle_input(Input::Propose(command)).expect("taken");
+    follower.process_inputs().expect("forwards");
     let forwarded = follower.effects.messages.iter().find(|m| m.msg_type() == MessageType::MsgPropose);
     assert_eq!(forwarded.map(|m| (m.to, m.term)), Some((2, 1)));
     for (term, taken) in [(0, true), (1, true), (2, false)] {
@@ -288,7 +291,7 @@ fn a_forwarded_command_is_for_the_leader_of_its_term() {
         let entries = vec![Entry::default()];
         let mut message = Message { from: 2, to: 1, term, entries, ..Message::default() };
         message.set_msg_type(MessageType::MsgPropose);
-        leader.take(Input::Messages(vec![message])).expect("taken");
+        leader.handle_input(Input::Messages(vec![message])).expect("taken");
         assert_eq!(leader.node.raft.raft_log.last_index() > last, taken, "of term {term}");
     }
 }
@@ -299,8 +302,8 @@ fn a_leader_with_a_stalled_disk_transfers_leadership() {
     let mut core = elected();
     hear(&mut core, MessageType::MsgAppendResponse, 1, 1);
     let (command, _answered) = proposal(Op::LeaseRevoke(pb::LeaseRevokeRequest { id: 1 }));
-    core.take(Input::Propose(command)).expect("taken");
-    core.drive().expect("proposed");
+    core.handle_input(Input::Propose(command)).expect("taken");
+    core.process_inputs().expect("proposed");
     hear(&mut core, MessageType::MsgAppendResponse, 1, 2);
     // At the twentieth tick, Raft has just reset which followers were recently active.
     for tick in 0..=20 {
@@ -318,7 +321,7 @@ fn a_member_that_lost_acknowledged_entries_stops() {
     committed(&mut core, &[EntryType::EntryNormal]);
     let mut message = Message { from: 2, to: 1, term: 1, commit: 2, ..Message::default() };
     message.set_msg_type(MessageType::MsgHeartbeat);
-    let refused = core.take(Input::Messages(vec![message])).expect_err("it cannot have that");
+    let refused = core.handle_input(Input::Messages(vec![message])).expect_err("it cannot have that");
     assert!(refused.to_string().contains("ends at entry 1, but this member acknowledged entry 2"), "{refused}");
 }
 
@@ -333,7 +336,7 @@ fn a_member_with_conflicting_committed_entries_stops() {
         let mut message =
             Message { from: 2, to: 1, term: 2, index, log_term, entries: entries.collect(), ..Message::default() };
         message.set_msg_type(MessageType::MsgAppend);
-        let taken = core.take(Input::Messages(vec![message]));
+        let taken = core.handle_input(Input::Messages(vec![message]));
         assert_eq!(taken.is_ok(), goes_on, "{index} {terms:?} {taken:?}");
     };
     check(0, &[1, 1, 1, 2], true);
@@ -352,8 +355,8 @@ fn a_leader_takes_no_more_than_its_checkpoints_keep_up_with() {
     let put = |core: &mut Core| {
         let value = vec![0; 600 << 10].into();
         let (put, answered) = proposal(Op::Put(pb::PutRequest { key: "k".into(), value, ..Default::default() }));
-        core.take(Input::Propose(put)).expect("taken");
-        core.drive().expect("proposed");
+        core.handle_input(Input::Propose(put)).expect("taken");
+        core.process_inputs().expect("proposed");
         persist(core);
         answered
     };
@@ -366,8 +369,8 @@ fn a_leader_takes_no_more_than_its_checkpoints_keep_up_with() {
     drop(put(&mut core));
     assert_eq!((revision(&core), core.shared.status.are_writes_paused()), (7, true), "two more may wait");
     let index = core.effects.jobs[0].head.applied_index;
-    core.take(Input::Checkpointed(raftlog::EntryId { index, term: 1 })).expect("taken");
-    core.drive().expect("goes on");
+    core.handle_input(Input::Checkpointed(raftlog::EntryId { index, term: 1 })).expect("taken");
+    core.process_inputs().expect("goes on");
     persist(&mut core);
     assert_eq!((revision(&core), core.shared.status.are_writes_paused()), (8, false), "nobody waits for the last");
     drop((first, second, waits));
@@ -381,8 +384,8 @@ fn a_leader_takes_no_more_than_a_quorum_writes() {
     let put = |core: &mut Core| {
         let value = vec![0; 600 << 10].into();
         let (put, answered) = proposal(Op::Put(pb::PutRequest { key: "k".into(), value, ..Default::default() }));
-        core.take(Input::Propose(put)).expect("taken");
-        core.drive().expect("proposed");
+        core.handle_input(Input::Propose(put)).expect("taken");
+        core.process_inputs().expect("proposed");
         persist(core);
         answered
     };
@@ -391,7 +394,7 @@ fn a_leader_takes_no_more_than_a_quorum_writes() {
     assert!(matches!(put(&mut core).try_recv(), Ok(Err(RequestError::TooManyRequests))));
     let mut forwarded = Message { from: 3, to: 1, term: 1, entries: vec![Entry::default()], ..Message::default() };
     forwarded.set_msg_type(MessageType::MsgPropose);
-    core.take(Input::Messages(vec![forwarded])).expect("taken");
+    core.handle_input(Input::Messages(vec![forwarded])).expect("taken");
     assert_eq!(core.node.raft.raft_log.last_index(), 3);
     hear(&mut core, MessageType::MsgAppendResponse, 1, 3);
     assert_eq!(core.shared.state.read().applied.index, 3);
@@ -409,8 +412,8 @@ fn a_member_takes_no_more_than_its_disk_writes() {
         let mut message =
             Message { from: 2, to: 1, term: 1, index: index - 1, log_term, entries, ..Message::default() };
         message.set_msg_type(MessageType::MsgAppend);
-        core.take(Input::Messages(vec![message])).expect("taken");
-        core.drive().expect("goes on");
+        core.handle_input(Input::Messages(vec![message])).expect("taken");
+        core.process_inputs().expect("goes on");
         core.node.raft.raft_log.last_index()
     };
     assert_eq!([1, 2, 3].map(|index| append(&mut core, index)), [1, 2, 2]);
@@ -430,15 +433,15 @@ fn a_deposed_leader_stops_sending_snapshots() {
 #[test]
 fn the_last_member_drops_abandoned_forwarded_proposals() {
     let mut core = leader(100);
-    assert!(!core.needs_clock());
+    assert!(!core.needs_ticks());
     let (forwarded, answer) = proposal(Op::Put(pb::PutRequest::default()));
     core.proposals.push(forwarded);
     // Another member's Raft takes it, so this one never sees its entry.
     core.proposals.propose_queued(&mut super::fixtures::leader(), &mut core.request_ids);
     drop(answer);
-    assert!(core.needs_clock());
+    assert!(core.needs_ticks());
     core.tick();
-    assert!(!core.needs_clock());
+    assert!(!core.needs_ticks());
 }
 
 /// Returns member 1's forwarded proposals: the recipient, the term and the entry.
@@ -453,8 +456,8 @@ fn another_leads(core: &mut Core, entries: Vec<Entry>) {
     let commit = entries.len() as u64;
     let mut message = Message { from: 3, to: 1, term: 2, commit, entries, ..Message::default() };
     message.set_msg_type(MessageType::MsgAppend);
-    core.take(Input::Messages(vec![message])).expect("taken");
-    core.drive().expect("goes on");
+    core.handle_input(Input::Messages(vec![message])).expect("taken");
+    core.process_inputs().expect("goes on");
 }
 
 /// The first entry of the next term shows whether the previous leader had appended a proposal.
@@ -463,12 +466,12 @@ fn a_proposal_lost_with_its_leader_is_proposed_again() {
     for came in [false, true] {
         let mut core = member(vec![1, 2, 3], 1_000);
         hear(&mut core, MessageType::MsgHeartbeat, 1, 0);
-        let (put, mut answered) = proposal(put_of("k"));
-        let (revocation, mut ended) = proposal_in(Some(1), Op::LeaseRevoke(pb::LeaseRevokeRequest { id: 1 }));
+        let (put, mut answered) = proposal(put_op("k"));
+        let (revocation, mut ended) = proposal_in_term(Some(1), Op::LeaseRevoke(pb::LeaseRevokeRequest { id: 1 }));
         for proposal in [put, revocation] {
-            core.take(Input::Propose(proposal)).expect("taken");
+            core.handle_input(Input::Propose(proposal)).expect("taken");
         }
-        core.drive().expect("forwards");
+        core.process_inputs().expect("forwards");
         assert!(matches!(ended.try_recv(), Ok(Err(RequestError::NotLeader))), "it does not lead");
         let sent = forwarded(&mut core);
         assert_eq!(sent.iter().map(|(to, term, _)| (*to, *term)).collect::<Vec<_>>(), [(2, 1)]);
@@ -490,9 +493,9 @@ fn a_proposal_lost_with_its_leader_is_proposed_again() {
     }
 }
 
-fn answers(delivery: &Delivery) -> usize {
+fn answers(delivery: &ClientNotification) -> usize {
     match delivery {
-        Delivery::Applied { answers, .. } => answers.len(),
+        ClientNotification::Applied { answers, .. } => answers.len(),
         _ => 0,
     }
 }
@@ -501,27 +504,27 @@ fn answers(delivery: &Delivery) -> usize {
 #[test]
 fn a_write_waits_for_a_leader_but_not_for_long() {
     let mut core = member(vec![1, 2, 3], 1_000);
-    let (put, mut answered) = proposal(put_of("a"));
-    core.take(Input::Propose(put)).expect("taken");
+    let (put, mut answered) = proposal(put_op("a"));
+    core.handle_input(Input::Propose(put)).expect("taken");
     for _ in 0..29 {
         core.tick();
-        core.drive().expect("goes on");
+        core.process_inputs().expect("goes on");
         assert!(answered.try_recv().is_err(), "it waits");
     }
     core.tick();
-    core.drive().expect("goes on");
+    core.process_inputs().expect("goes on");
     assert!(matches!(answered.try_recv(), Ok(Err(RequestError::NoLeader))));
-    let (put, mut answered) = proposal(put_of("b"));
-    core.take(Input::Propose(put)).expect("taken");
-    core.drive().expect("goes on");
+    let (put, mut answered) = proposal(put_op("b"));
+    core.handle_input(Input::Propose(put)).expect("taken");
+    core.process_inputs().expect("goes on");
     assert!(matches!(answered.try_recv(), Ok(Err(RequestError::NoLeader))), "nobody has led for long");
     let term = core.node.raft.term;
     hear(&mut core, MessageType::MsgHeartbeat, term, 0);
     core.tick();
     core.effects.messages.clear();
-    let (put, _answered) = proposal(put_of("c"));
-    core.take(Input::Propose(put)).expect("taken");
-    core.drive().expect("goes on");
+    let (put, _answered) = proposal(put_op("c"));
+    core.handle_input(Input::Propose(put)).expect("taken");
+    core.process_inputs().expect("goes on");
     assert_eq!(forwarded(&mut core).len(), 1);
 }
 
@@ -529,19 +532,19 @@ fn a_write_waits_for_a_leader_but_not_for_long() {
 fn writes_wait_during_a_leadership_transfer() {
     let mut core = elected();
     hear(&mut core, MessageType::MsgAppendResponse, 1, 1);
-    core.take(Input::TransferLeader(2)).expect("taken");
-    let (put, _answered) = proposal(put_of("k"));
-    core.take(Input::Propose(put)).expect("taken");
+    core.handle_input(Input::TransferLeader(2)).expect("taken");
+    let (put, _answered) = proposal(put_op("k"));
+    core.handle_input(Input::Propose(put)).expect("taken");
     let mut message = Message { from: 3, to: 1, term: 1, entries: vec![Entry::default()], ..Message::default() };
     message.set_msg_type(MessageType::MsgPropose);
-    core.take(Input::Messages(vec![message])).expect("taken");
-    core.drive().expect("goes on");
+    core.handle_input(Input::Messages(vec![message])).expect("taken");
+    core.process_inputs().expect("goes on");
     assert_eq!(core.node.raft.raft_log.last_index(), 1);
     // Member 2 never completes the transfer.
     while core.node.raft.lead_transferee.is_some() {
         core.tick();
     }
-    core.drive().expect("goes on");
+    core.process_inputs().expect("goes on");
     assert_eq!(core.node.raft.raft_log.last_index(), 3);
 }
 
@@ -550,17 +553,17 @@ fn writes_wait_during_a_leadership_transfer() {
 fn a_stale_append_response_causes_no_second_snapshot() {
     let mut core = elected();
     for key in ["a", "b", "c"] {
-        core.take(Input::Propose(proposal(put_of(key)).0)).expect("taken");
-        core.drive().expect("proposes");
+        core.handle_input(Input::Propose(proposal(put_op(key)).0)).expect("taken");
+        core.process_inputs().expect("proposes");
     }
     let third = core.node.raft.mut_prs().get_mut(3).expect("a member");
     third.recent_active = true;
     third.become_snapshot(3);
-    core.take(Input::SnapshotSent { to: 3, term: 1, arrived: true }).expect("taken");
+    core.handle_input(Input::SnapshotSent { to: 3, term: 1, arrived: true }).expect("taken");
     let says = |core: &mut Core, term: u64, index: u64| {
         let mut message = Message { from: 3, to: 1, term, index, ..Message::default() };
         message.set_msg_type(MessageType::MsgAppendResponse);
-        core.take(Input::Messages(vec![message])).expect("taken");
+        core.handle_input(Input::Messages(vec![message])).expect("taken");
         let third = core.node.raft.prs().get(3).expect("a member");
         (third.state, third.next_idx)
     };

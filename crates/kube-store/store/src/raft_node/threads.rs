@@ -44,7 +44,7 @@ impl RaftThread {
         Ok(RaftThread { runtime: runtime.map_err(anyhow::Error::msg)?, node, closed, thread })
     }
 
-    pub(super) fn begin(self, node: Node, inputs: UnboundedSender<Input>, others: Vec<JoinHandle<()>>) -> Threads {
+    pub(super) fn run_node(self, node: Node, inputs: UnboundedSender<Input>, others: Vec<JoinHandle<()>>) -> Threads {
         // If the thread has exited, every request to the node fails.
         let _ = self.node.send(node);
         Threads { inputs, others, raft: StoppedRaftThread { closed: self.closed, thread: self.thread } }

@@ -4,12 +4,12 @@ use tonic::{Request, Response, Status};
 
 use super::Context;
 use super::authentication::Credentials;
-use crate::auth::{Effect, Error, PermissionChecker, Principal};
+use crate::auth::{AuthEffect, Error, PermissionChecker, Principal};
 use crate::error::RequestError;
 use crate::pb::etcdserverpb as pb;
 use crate::pb::kvraft::{self, auth_change::Change, command::Op as Command};
 use crate::state::{Outcome, State};
-use crate::token::{Simple, Tokens};
+use crate::token::{SimpleTokens, Tokens};
 
 /// The most times that a password is verified if users or roles keep changing meanwhile.
 const MAX_ATTEMPTS: usize = 10;
@@ -19,7 +19,7 @@ pub struct Auth(pub Context);
 type Header = Option<pb::ResponseHeader>;
 
 impl Auth {
-    async fn change<T>(&self, r: Request<T>, change: impl FnOnce(T) -> Change) -> Result<Header, Status> {
+    async fn propose_change<T>(&self, r: Request<T>, change: impl FnOnce(T) -> Change) -> Result<Header, Status> {
         let (principal, r) = self.0.authenticate(r).await?;
         let change = kvraft::AuthChange { change: Some(change(r)) };
         match self.0.propose(principal, Command::Auth(change)).await? {
@@ -38,26 +38,26 @@ impl Auth {
         let (principal, r) = self.0.authenticate(r).await?;
         self.0.read_index().await?;
         let state = self.0.shared.state.read();
-        permitted(state.auth.guard(&principal), &r)?;
+        permitted(state.auth.permission_checker(&principal), &r)?;
         let header = Some(self.0.shared.header(state.kv.revision()));
         Ok(Response::new(read(&state, &r, header)?))
     }
 
     /// Issues a token that every member accepts, for a password that was verified at the auth `revision`.
-    async fn assign(&self, user: &str, revision: u64) -> Result<String, RequestError> {
-        let authenticate = kvraft::Authenticate { user: user.to_owned(), token: Simple::random_part(), revision };
+    async fn issue_token(&self, user: &str, revision: u64) -> Result<String, RequestError> {
+        let authenticate = kvraft::Authenticate { user: user.to_owned(), token: SimpleTokens::random_part(), revision };
         let change = kvraft::AuthChange { change: Some(Change::Authenticate(authenticate)) };
         match self.0.propose(Principal::Anonymous, Command::Auth(change)).await? {
-            Outcome::Auth(Effect::Assigned { token, .. }) => Ok(token),
+            Outcome::Auth(AuthEffect::Assigned { token, .. }) => Ok(token),
             _ => unreachable!("to authenticate assigns a token"),
         }
     }
 
     /// Hashes a password only for an authorized request, so that other clients cannot keep the CPUs busy.
-    async fn hash<T>(&self, r: &Request<T>, password: String) -> Result<String, Status> {
-        let principal = self.0.identify(&Credentials::of(r)).await?;
+    async fn hash_password<T>(&self, r: &Request<T>, password: String) -> Result<String, Status> {
+        let principal = self.0.authenticate_credentials(&Credentials::of(r)).await?;
         self.0.read_index().await?;
-        self.0.shared.state.read().auth.guard(&principal).admin()?;
+        self.0.shared.state.read().auth.permission_checker(&principal).require_admin()?;
         self.0.shared.authenticator.hash(password).await
     }
 }
@@ -78,7 +78,7 @@ impl pb::auth_server::Auth for Auth {
             self.0.shared.authenticator.verify(r.password.clone(), hash).await?;
             let token = match &self.0.shared.authenticator.tokens {
                 Tokens::Jwt(jwt) => jwt.assign(&r.name, revision).map_err(|e| Status::unknown(format!("auth: {e}")))?,
-                Tokens::Simple(_) => match self.assign(&r.name, revision).await {
+                Tokens::Simple(_) => match self.issue_token(&r.name, revision).await {
                     Err(RequestError::Auth(Error::OldRevision)) => continue,
                     assigned => assigned?,
                 },
@@ -89,7 +89,7 @@ impl pb::auth_server::Auth for Auth {
     }
 
     async fn auth_enable(&self, r: Request<pb::AuthEnableRequest>) -> Result<Response<pb::AuthEnableResponse>, Status> {
-        let header = self.change(r, Change::Enable).await?;
+        let header = self.propose_change(r, Change::Enable).await?;
         Ok(Response::new(pb::AuthEnableResponse { header }))
     }
 
@@ -97,7 +97,7 @@ impl pb::auth_server::Auth for Auth {
         &self,
         r: Request<pb::AuthDisableRequest>,
     ) -> Result<Response<pb::AuthDisableResponse>, Status> {
-        let header = self.change(r, Change::Disable).await?;
+        let header = self.propose_change(r, Change::Disable).await?;
         Ok(Response::new(pb::AuthDisableResponse { header }))
     }
 
@@ -110,8 +110,9 @@ impl pb::auth_server::Auth for Auth {
         }
         let password = std::mem::take(&mut r.get_mut().password);
         let no_password = r.get_ref().options.is_some_and(|options| options.no_password);
-        r.get_mut().hashed_password = if no_password { String::new() } else { self.hash(&r, password).await? };
-        let header = self.change(r, Change::UserAdd).await?;
+        r.get_mut().hashed_password =
+            if no_password { String::new() } else { self.hash_password(&r, password).await? };
+        let header = self.propose_change(r, Change::UserAdd).await?;
         Ok(Response::new(pb::AuthUserAddResponse { header }))
     }
 
@@ -119,7 +120,7 @@ impl pb::auth_server::Auth for Auth {
         &self,
         r: Request<pb::AuthUserDeleteRequest>,
     ) -> Result<Response<pb::AuthUserDeleteResponse>, Status> {
-        let header = self.change(r, Change::UserDelete).await?;
+        let header = self.propose_change(r, Change::UserDelete).await?;
         Ok(Response::new(pb::AuthUserDeleteResponse { header }))
     }
 
@@ -129,8 +130,9 @@ impl pb::auth_server::Auth for Auth {
         mut r: Request<pb::AuthUserChangePasswordRequest>,
     ) -> Result<Response<pb::AuthUserChangePasswordResponse>, Status> {
         let password = std::mem::take(&mut r.get_mut().password);
-        r.get_mut().hashed_password = if password.is_empty() { String::new() } else { self.hash(&r, password).await? };
-        let header = self.change(r, Change::UserChangePassword).await?;
+        r.get_mut().hashed_password =
+            if password.is_empty() { String::new() } else { self.hash_password(&r, password).await? };
+        let header = self.propose_change(r, Change::UserChangePassword).await?;
         Ok(Response::new(pb::AuthUserChangePasswordResponse { header }))
     }
 
@@ -138,7 +140,7 @@ impl pb::auth_server::Auth for Auth {
         &self,
         r: Request<pb::AuthUserGrantRoleRequest>,
     ) -> Result<Response<pb::AuthUserGrantRoleResponse>, Status> {
-        let header = self.change(r, Change::UserGrantRole).await?;
+        let header = self.propose_change(r, Change::UserGrantRole).await?;
         Ok(Response::new(pb::AuthUserGrantRoleResponse { header }))
     }
 
@@ -146,12 +148,12 @@ impl pb::auth_server::Auth for Auth {
         &self,
         r: Request<pb::AuthUserRevokeRoleRequest>,
     ) -> Result<Response<pb::AuthUserRevokeRoleResponse>, Status> {
-        let header = self.change(r, Change::UserRevokeRole).await?;
+        let header = self.propose_change(r, Change::UserRevokeRole).await?;
         Ok(Response::new(pb::AuthUserRevokeRoleResponse { header }))
     }
 
     async fn role_add(&self, r: Request<pb::AuthRoleAddRequest>) -> Result<Response<pb::AuthRoleAddResponse>, Status> {
-        let header = self.change(r, Change::RoleAdd).await?;
+        let header = self.propose_change(r, Change::RoleAdd).await?;
         Ok(Response::new(pb::AuthRoleAddResponse { header }))
     }
 
@@ -159,7 +161,7 @@ impl pb::auth_server::Auth for Auth {
         &self,
         r: Request<pb::AuthRoleDeleteRequest>,
     ) -> Result<Response<pb::AuthRoleDeleteResponse>, Status> {
-        let header = self.change(r, Change::RoleDelete).await?;
+        let header = self.propose_change(r, Change::RoleDelete).await?;
         Ok(Response::new(pb::AuthRoleDeleteResponse { header }))
     }
 
@@ -167,7 +169,7 @@ impl pb::auth_server::Auth for Auth {
         &self,
         r: Request<pb::AuthRoleGrantPermissionRequest>,
     ) -> Result<Response<pb::AuthRoleGrantPermissionResponse>, Status> {
-        let header = self.change(r, Change::RoleGrantPermission).await?;
+        let header = self.propose_change(r, Change::RoleGrantPermission).await?;
         Ok(Response::new(pb::AuthRoleGrantPermissionResponse { header }))
     }
 
@@ -175,14 +177,14 @@ impl pb::auth_server::Auth for Auth {
         &self,
         r: Request<pb::AuthRoleRevokePermissionRequest>,
     ) -> Result<Response<pb::AuthRoleRevokePermissionResponse>, Status> {
-        let header = self.change(r, Change::RoleRevokePermission).await?;
+        let header = self.propose_change(r, Change::RoleRevokePermission).await?;
         Ok(Response::new(pb::AuthRoleRevokePermissionResponse { header }))
     }
 
     async fn auth_status(&self, r: Request<pb::AuthStatusRequest>) -> Result<Response<pb::AuthStatusResponse>, Status> {
         self.read(
             r,
-            |guard, _| guard.admin(),
+            |guard, _| guard.require_admin(),
             |state, _, header| {
                 let (enabled, auth_revision) = (state.auth.enabled(), state.auth.revision());
                 Ok(pb::AuthStatusResponse { header, enabled, auth_revision })
@@ -194,7 +196,7 @@ impl pb::auth_server::Auth for Auth {
     async fn user_get(&self, r: Request<pb::AuthUserGetRequest>) -> Result<Response<pb::AuthUserGetResponse>, Status> {
         self.read(
             r,
-            |guard, r| guard.user_get(&r.name),
+            |guard, r| guard.check_user_get(&r.name),
             |state, r, header| Ok(pb::AuthUserGetResponse { header, roles: state.auth.roles_of(&r.name)? }),
         )
         .await
@@ -206,7 +208,7 @@ impl pb::auth_server::Auth for Auth {
     ) -> Result<Response<pb::AuthUserListResponse>, Status> {
         self.read(
             r,
-            |guard, _| guard.admin(),
+            |guard, _| guard.require_admin(),
             |state, _, header| Ok(pb::AuthUserListResponse { header, users: state.auth.users() }),
         )
         .await
@@ -215,7 +217,7 @@ impl pb::auth_server::Auth for Auth {
     async fn role_get(&self, r: Request<pb::AuthRoleGetRequest>) -> Result<Response<pb::AuthRoleGetResponse>, Status> {
         self.read(
             r,
-            |guard, r| guard.role_get(&r.role),
+            |guard, r| guard.check_role_get(&r.role),
             |state, r, header| Ok(pb::AuthRoleGetResponse { header, perm: state.auth.permissions_of(&r.role)? }),
         )
         .await
@@ -227,7 +229,7 @@ impl pb::auth_server::Auth for Auth {
     ) -> Result<Response<pb::AuthRoleListResponse>, Status> {
         self.read(
             r,
-            |guard, _| guard.admin(),
+            |guard, _| guard.require_admin(),
             |state, _, header| Ok(pb::AuthRoleListResponse { header, roles: state.auth.roles() }),
         )
         .await

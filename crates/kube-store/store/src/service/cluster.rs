@@ -17,7 +17,7 @@ use crate::pb::kvraft::{MemberChange, member_change::Kind};
 use crate::state::Outcome;
 
 /// As in etcd, a learner can be promoted once it has nine tenths of the leader's log.
-const READY_TENTHS: u64 = 9;
+const LEARNER_READY_TENTHS: u64 = 9;
 /// The delay between attempts of a membership change. Each attempt leaves an entry in the log.
 const RETRY_DELAY: Duration = Duration::from_millis(20);
 
@@ -29,11 +29,11 @@ type Members = Vec<pb::Member>;
 pub async fn promote(context: &Context, principal: Principal, id: u64) -> Result<Members, RequestError> {
     let member = pb::Member { id, ..pb::Member::default() };
     members::check(&context.shared.state.read(), &member_change(Kind::Promote, member.clone()))?;
-    let progress = context.node.progress(id).await?.ok_or(RequestError::LearnerNotReady)?;
-    if progress.matched.saturating_mul(10) < progress.leader.saturating_mul(READY_TENTHS) {
+    let progress = context.node.peer_progress(id).await?.ok_or(RequestError::LearnerNotReady)?;
+    if progress.matched.saturating_mul(10) < progress.leader.saturating_mul(LEARNER_READY_TENTHS) {
         return Err(RequestError::LearnerNotReady);
     }
-    let promoted = change(context, principal, Kind::Promote, member).await?;
+    let promoted = change_membership(context, principal, Kind::Promote, member).await?;
     context.shared.metrics.promotions.inc();
     Ok(promoted)
 }
@@ -44,7 +44,7 @@ fn member_change(kind: Kind, member: pb::Member) -> MemberChange {
 
 /// Proposes a membership change. While another one is pending, it is retried, and validated against the new membership
 /// each time.
-async fn change(
+async fn change_membership(
     context: &Context,
     principal: Principal,
     kind: Kind,
@@ -67,10 +67,10 @@ async fn try_change(context: &Context, principal: Principal, wanted: MemberChang
         let state = context.shared.state.read();
         members::check(&state, &wanted)?;
         if context.config.strict_reconfig_check {
-            members::keeps_quorum(&state, &wanted)?;
+            members::check_quorum_kept(&state, &wanted)?;
         }
     }
-    if context.config.strict_reconfig_check && !is_healthy(context, &wanted) {
+    if context.config.strict_reconfig_check && !is_quorum_safe(context, &wanted) {
         return Err(RequestError::Unhealthy);
     }
     Ok(members_of(context.propose(principal, Op::MemberChange(wanted)).await?))
@@ -78,7 +78,7 @@ async fn try_change(context: &Context, principal: Principal, wanted: MemberChang
 
 /// Returns false if adding or removing a voter while others are unreachable could lose the quorum. An unreachable
 /// member can always be removed.
-fn is_healthy(context: &Context, wanted: &MemberChange) -> bool {
+fn is_quorum_safe(context: &Context, wanted: &MemberChange) -> bool {
     let id = wanted.member.as_ref().map_or(0, |m| m.id);
     let is_voter = wanted.member.as_ref().is_some_and(|m| !m.is_learner);
     let up = |id: u64| id == context.shared.member_id || context.peers.is_connected(id);
@@ -123,9 +123,9 @@ impl pb::cluster_server::Cluster for Cluster {
         let (principal, r) = self.0.authenticate_admin(r).await?;
         let peer_ur_ls = peer_urls(&r.peer_ur_ls)?;
         let nonce: u64 = rand::random();
-        let id = members::id(&[peer_ur_ls.concat().as_bytes(), &nonce.to_be_bytes()]);
+        let id = members::derive_id(&[peer_ur_ls.concat().as_bytes(), &nonce.to_be_bytes()]);
         let member = pb::Member { id, peer_ur_ls, is_learner: r.is_learner, ..pb::Member::default() };
-        let members = change(&self.0, principal, Kind::Add, member.clone()).await?;
+        let members = change_membership(&self.0, principal, Kind::Add, member.clone()).await?;
         Ok(Response::new(pb::MemberAddResponse {
             header: self.0.shared.current_header(),
             member: Some(member),
@@ -139,7 +139,7 @@ impl pb::cluster_server::Cluster for Cluster {
     ) -> Result<Response<pb::MemberRemoveResponse>, Status> {
         let (principal, r) = self.0.authenticate_admin(r).await?;
         let member = pb::Member { id: r.id, ..pb::Member::default() };
-        let members = change(&self.0, principal, Kind::Remove, member).await?;
+        let members = change_membership(&self.0, principal, Kind::Remove, member).await?;
         Ok(Response::new(pb::MemberRemoveResponse { header: self.0.shared.current_header(), members }))
     }
 
@@ -176,7 +176,7 @@ impl pb::cluster_server::Cluster for Cluster {
         let members = match self.0.leader_client()? {
             None => promote(&self.0, principal, r.id).await?,
             Some(mut leader) => {
-                let promoted = tokio::time::timeout(self.0.node.request_timeout, leader.promote(r.id)).await;
+                let promoted = tokio::time::timeout(self.0.node.request_timeout, leader.promote_learner(r.id)).await;
                 promoted.map_err(|_| RequestError::TimedOut)??.members
             }
         };

@@ -16,7 +16,7 @@ use crate::pb::etcdserverpb::request_op::Request as Op;
 use crate::pb::v3electionpb as pb;
 
 const SERVICE: &str = "v3electionpb.Election";
-const MAX_UNSENT: usize = 16;
+const MAX_UNSENT_PROCLAMATIONS: usize = 16;
 
 pub struct Election(pub Context);
 
@@ -70,7 +70,7 @@ impl Election {
     async fn observe(&self, r: Request<pb::LeaderRequest>) -> Result<ReceiverStream<LeaderResult>, Status> {
         let requires_leader = requires_leader(r.metadata().as_ref());
         let (principal, r) = self.0.authenticate(r).await?;
-        let (proclaimed, receiver) = mpsc::channel(MAX_UNSENT);
+        let (proclaimed, receiver) = mpsc::channel(MAX_UNSENT_PROCLAMATIONS);
         let observer =
             Observer { context: self.0.clone(), queue: WaitQueue::new(&self.0, principal, &r.name), proclaimed };
         tokio::spawn(async move {
@@ -79,7 +79,7 @@ impl Election {
                 Err(error) = observer.run() => {
                     let _ = closed.send(Err(error)).await;
                 }
-                () = leader_loss::wait(&observer.context.shared, requires_leader) => {
+                () = leader_loss::wait_for_leader_loss(&observer.context.shared, requires_leader) => {
                     let _ = closed.send(Err(RequestError::NoLeader.into())).await;
                 }
                 () = closed.closed() => {}
@@ -106,7 +106,7 @@ impl Observer {
         loop {
             let (leader, at) = match self.queue.first().await? {
                 (Some(leader), at) => (leader, at),
-                (None, at) => match self.first_after(at).await {
+                (None, at) => match self.wait_for_candidate(at).await {
                     // The events in between were compacted, so look up the leader again.
                     Err(RequestError::Compacted) => continue,
                     found => found?,
@@ -115,7 +115,7 @@ impl Observer {
             if !self.send_leader(&leader, at).await {
                 return Ok(());
             }
-            match self.follow(&leader, at).await {
+            match self.send_proclamations(&leader, at).await {
                 Ok(true) | Err(RequestError::Compacted) => {}
                 Ok(false) => return Ok(()),
                 Err(refusal) => return Err(refusal.into()),
@@ -128,8 +128,8 @@ impl Observer {
     }
 
     /// Waits for the first candidate after the revision `at`, at which there was none.
-    async fn first_after(&self, at: i64) -> Result<(std::sync::Arc<KeyValue>, i64), RequestError> {
-        let mut candidates = self.queue.follow(at + 1);
+    async fn wait_for_candidate(&self, at: i64) -> Result<(std::sync::Arc<KeyValue>, i64), RequestError> {
+        let mut candidates = self.queue.watch_from(at + 1);
         loop {
             if let Some(put) = candidates.next().await?.into_iter().find(|event| !event.is_delete()) {
                 let at = put.kv.mod_revision;
@@ -140,7 +140,7 @@ impl Observer {
 
     /// Sends the leader's proclamations after the revision `at`, until its key is deleted. Returns whether the client
     /// is still connected.
-    async fn follow(&self, leader: &KeyValue, at: i64) -> Result<bool, RequestError> {
+    async fn send_proclamations(&self, leader: &KeyValue, at: i64) -> Result<bool, RequestError> {
         let mut proclamations = InternalWatch::new(&self.context, KeyRange::Single(leader.key.clone()), at + 1);
         loop {
             for Event { kv, .. } in proclamations.next().await? {

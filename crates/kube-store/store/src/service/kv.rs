@@ -16,14 +16,14 @@ use crate::pb::etcdserverpb::request_op::Request as Op;
 use crate::pb::kvraft::command::Op as Command;
 use crate::server::{self, Reply};
 use crate::shared::SharedState;
-use crate::state::{Outcome, put_bytes};
+use crate::state::{Outcome, max_put_bytes};
 use crate::{convert, validate};
 
 pub const SERVICE: &str = "etcdserverpb.KV";
 
 /// The overhead that etcd adds to a request in its log and counts against the size limit: a header with the request ID,
 /// and the tag and length of a request of the maximum size.
-const ENVELOPE_BYTES: usize = 18;
+const REQUEST_OVERHEAD_BYTES: usize = 18;
 
 pub struct Kv(pub Context);
 
@@ -77,11 +77,11 @@ impl Kv {
         }
         let reading = self.read(!r.range_end.is_empty(), move |shared| {
             let state = shared.state.read();
-            state.auth.guard(&principal).range(&r)?;
+            state.auth.permission_checker(&principal).check_range(&r)?;
             let range = convert::range(r)?;
-            let selection = state.kv.select(&range)?;
+            let selection = state.kv.select_range(&range)?;
             drop(state);
-            Ok(convert::range_response(&selection.load()))
+            Ok(convert::range_response(&selection.into_result()))
         });
         let mut response = reading.await?;
         self.0.shared.metrics.operations.ranges.inc();
@@ -103,10 +103,10 @@ impl Kv {
 
     async fn delete_range(&self, r: Request<pb::DeleteRangeRequest>) -> Result<pb::DeleteRangeResponse, Status> {
         let (principal, r) = self.0.authenticate(r).await?;
-        self.delete_as(principal, r).await
+        self.delete_as_principal(principal, r).await
     }
 
-    pub async fn delete_as(
+    pub async fn delete_as_principal(
         &self,
         principal: Principal,
         r: pb::DeleteRangeRequest,
@@ -122,16 +122,16 @@ impl Kv {
 
     async fn txn(&self, r: Request<pb::TxnRequest>) -> Result<pb::TxnResponse, Status> {
         let (principal, r) = self.0.authenticate(r).await?;
-        self.txn_as(principal, r).await
+        self.txn_as_principal(principal, r).await
     }
 
-    pub async fn txn_as(&self, principal: Principal, r: pb::TxnRequest) -> Result<pb::TxnResponse, Status> {
+    pub async fn txn_as_principal(&self, principal: Principal, r: pb::TxnRequest) -> Result<pb::TxnResponse, Status> {
         validate::txn(&r, self.0.config.max_txn_ops)?;
         let mut response = if reads_only(&r) {
             self.read_txn(principal, r).await?
         } else {
             self.check_size(&r)?;
-            let _reservation = match put_bytes(&r) {
+            let _reservation = match max_put_bytes(&r) {
                 0 => None,
                 puts => Some(self.0.check_space(puts).await?),
             };
@@ -149,9 +149,9 @@ impl Kv {
         if !serializable(&r) {
             self.0.read_index().await?;
         }
-        let reading = self.read(scans(&r), move |shared| {
+        let reading = self.read(reads_key_ranges(&r), move |shared| {
             let state = shared.state.read();
-            state.auth.guard(&principal).txn(&r, state.kv.leases())?;
+            state.auth.permission_checker(&principal).check_txn(&r, state.kv.leases())?;
             let result = state.kv.read_txn(convert::txn(r)?)?;
             drop(state);
             Ok(convert::txn_response(&result))
@@ -175,7 +175,7 @@ impl Kv {
 
     fn check_size(&self, r: &impl Message) -> Result<(), RequestError> {
         // The largest accepted request is one byte smaller than in etcd.
-        let fits = r.encoded_len() + ENVELOPE_BYTES <= self.0.config.max_request_bytes;
+        let fits = r.encoded_len() + REQUEST_OVERHEAD_BYTES <= self.0.config.max_request_bytes;
         if fits { Ok(()) } else { Err(RequestError::RequestTooLarge) }
     }
 }
@@ -203,11 +203,11 @@ fn serializable(r: &pb::TxnRequest) -> bool {
     local && ops(r).next().is_some()
 }
 
-fn scans(r: &pb::TxnRequest) -> bool {
+fn reads_key_ranges(r: &pb::TxnRequest) -> bool {
     r.compare.iter().any(|compare| !compare.range_end.is_empty())
         || ops(r).any(|op| match op {
             Op::RequestRange(r) => !r.range_end.is_empty(),
-            Op::RequestTxn(r) => scans(r),
+            Op::RequestTxn(r) => reads_key_ranges(r),
             Op::RequestPut(_) | Op::RequestDeleteRange(_) => false,
         })
 }

@@ -76,7 +76,7 @@ async fn renew_at_leader(context: &Context, id: i64) -> Result<i64, Status> {
     let Some(mut leader) = context.leader_client()? else {
         return Ok(keep_alive(context, id).await?);
     };
-    let renewed = tokio::time::timeout(LEADER_TIMEOUT, leader.renew(id)).await;
+    let renewed = tokio::time::timeout(LEADER_TIMEOUT, leader.renew_lease(id)).await;
     Ok(renewed.map_err(|_| RequestError::TimedOut)??.ttl)
 }
 
@@ -101,7 +101,7 @@ pub async fn keep_alive(context: &Context, id: i64) -> Result<i64, RequestError>
 async fn stream_end_reason(context: Context, requires_leader: bool) -> RequestError {
     tokio::select! {
         () = context.drain.cancelled() => RequestError::Stopped,
-        () = leader_loss::wait(&context.shared, requires_leader) => RequestError::NoLeader,
+        () = leader_loss::wait_for_leader_loss(&context.shared, requires_leader) => RequestError::NoLeader,
     }
 }
 
@@ -136,7 +136,7 @@ impl pb::lease_server::Lease for Lease {
         let renewed = r.into_inner().then(move |r| {
             let context = context.clone();
             async move {
-                let r = r.map_err(|status| server::too_large(&status).unwrap_or(status))?;
+                let r = r.map_err(|status| server::oversized_message_status(&status).unwrap_or(status))?;
                 context.shared.metrics.calls.count_received(SERVICE, "LeaseKeepAlive");
                 renew(&context, r.id).await
             }
@@ -164,7 +164,7 @@ impl pb::lease_server::Lease for Lease {
         };
         let state = self.0.shared.state.read();
         if r.keys {
-            state.auth.guard(&principal).read_attached(state.kv.leases().get(r.id))?;
+            state.auth.permission_checker(&principal).check_lease_read(state.kv.leases().get(r.id))?;
         }
         let header = Some(self.0.shared.header(state.kv.revision()));
         let Some(lease) = state.kv.leases().get(r.id) else {
@@ -187,11 +187,11 @@ impl pb::lease_server::Lease for Lease {
         let (principal, _) = self.0.authenticate(r).await?;
         self.0.read_index().await?;
         let state = self.0.shared.state.read();
-        let guard = state.auth.guard(&principal);
+        let guard = state.auth.permission_checker(&principal);
         for (_, lease) in state.kv.leases().iter() {
-            guard.read_attached(Some(lease))?;
+            guard.check_lease_read(Some(lease))?;
         }
-        let leases = self.0.shared.lessor.by_expiry(state.kv.leases());
+        let leases = self.0.shared.lessor.ids_by_expiry(state.kv.leases());
         Ok(Response::new(pb::LeaseLeasesResponse {
             header: Some(self.0.shared.header(state.kv.revision())),
             leases: leases.into_iter().map(|id| pb::LeaseStatus { id }).collect(),

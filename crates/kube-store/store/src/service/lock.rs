@@ -23,7 +23,7 @@ impl Lock {
     async fn unlock(&self, r: Request<pb::UnlockRequest>) -> Result<pb::UnlockResponse, Status> {
         let (principal, r) = self.0.authenticate(r).await?;
         let delete = etcd::DeleteRangeRequest { key: r.key, ..etcd::DeleteRangeRequest::default() };
-        let deleted = Kv(self.0.clone()).delete_as(principal, delete).await?;
+        let deleted = Kv(self.0.clone()).delete_as_principal(principal, delete).await?;
         Ok(pb::UnlockResponse { header: deleted.header })
     }
 }

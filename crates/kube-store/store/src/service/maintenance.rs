@@ -22,7 +22,7 @@ use crate::state::Outcome;
 
 const SERVICE: &str = "etcdserverpb.Maintenance";
 /// The timeout of a leadership transfer, in election timeouts. Raft itself aborts the transfer after one.
-const TRANSFER_ELECTIONS: u32 = 2;
+const TRANSFER_ELECTION_TIMEOUTS: u32 = 2;
 const TRANSFER_POLL: Duration = Duration::from_millis(5);
 const STORAGE_VERSION: &str = "3.6.0";
 
@@ -60,7 +60,7 @@ impl Maintenance {
 
     /// Waits until earlier writes are applied, if possible. On a learner or without a quorum it returns anyway, because
     /// this member's data may be all that is left to save.
-    async fn catch_up(&self) {
+    async fn await_earlier_writes(&self) {
         let status = &self.0.shared.status;
         if !status.is_voter() || status.leader() == 0 {
             return;
@@ -84,7 +84,7 @@ impl Maintenance {
             return Err(RequestError::BadLeaderTransferee);
         }
         self.0.node.transfer_leader(target)?;
-        let deadline = tokio::time::Instant::now() + TRANSFER_ELECTIONS * self.0.config.election_timeout();
+        let deadline = tokio::time::Instant::now() + TRANSFER_ELECTION_TIMEOUTS * self.0.config.election_timeout();
         let mut moved = tokio::time::interval(TRANSFER_POLL);
         while shared.status.leader() != target {
             if tokio::time::Instant::now() > deadline {
@@ -183,8 +183,8 @@ impl pb::maintenance_server::Maintenance for Maintenance {
 
     async fn snapshot(&self, r: Request<pb::SnapshotRequest>) -> Result<Response<Self::SnapshotStream>, Status> {
         let (principal, _) = self.0.authenticate_on_learner(r).await?;
-        self.0.shared.state.read().auth.guard(&principal).admin()?;
-        self.catch_up().await;
+        self.0.shared.state.read().auth.permission_checker(&principal).require_admin()?;
+        self.await_earlier_writes().await;
         let shared = self.0.shared.clone();
         let stream = run_in_task(move || Ok(snapshot_stream::stream(&shared))).await?;
         Ok(self.0.stream_response(SERVICE, "Snapshot", stream))

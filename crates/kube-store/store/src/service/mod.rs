@@ -153,13 +153,13 @@ impl Routes for ClientRoutes {
         if !is_grpc(&request) {
             // The HTTP endpoints need no authorization beyond the TLS handshake.
             let pages = self.pages.clone();
-            return Box::pin(async move { Ok(pages.answer(&request, true).await.map(Body::new)) });
+            return Box::pin(async move { Ok(pages.authorize_and_handle(&request, true).await.map(Body::new)) });
         }
         if self.shared.status.leader() == 0 && requires_leader(request.headers()) {
             return server::refuse(RequestError::NoLeader.into());
         }
-        match self.shared.metrics.calls.begin(request.uri().path(), request.headers()) {
-            Some(call) => Box::pin(self.call(request).inspect_ok(|response| call.answered(response.headers()))),
+        match self.shared.metrics.calls.begin_call(request.uri().path(), request.headers()) {
+            Some(call) => Box::pin(self.call(request).inspect_ok(|response| call.record_response(response.headers()))),
             None => self.call(request),
         }
     }

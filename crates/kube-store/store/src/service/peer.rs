@@ -65,7 +65,7 @@ struct PeerService {
 }
 
 impl PeerService {
-    fn check(&self, metadata: &MetadataMap) -> Result<u64, Status> {
+    fn check_sender(&self, metadata: &MetadataMap) -> Result<u64, Status> {
         let checked = self.identity.check(metadata, |id| self.context.shared.state.read().is_fully_removed(id));
         if let Err(refusal) = &checked {
             tracing::warn!(target: "store::peer::server", why = refusal.message(), "rejected a request from a Raft peer");
@@ -73,7 +73,7 @@ impl PeerService {
         checked
     }
 
-    fn input(&self, input: Input) -> Result<(), Status> {
+    fn send_to_raft(&self, input: Input) -> Result<(), Status> {
         self.inputs.send(input).map_err(|_| RequestError::Stopped.into())
     }
 
@@ -85,7 +85,7 @@ impl PeerService {
 #[tonic::async_trait]
 impl Peer for PeerService {
     async fn messages(&self, r: Request<Streaming<MessageBatch>>) -> Result<Response<Empty>, Status> {
-        let from = self.check(r.metadata())?;
+        let from = self.check_sender(r.metadata())?;
         let mut batches = r.into_inner();
         let received_bytes = self.context.shared.metrics.peers.from(from);
         let mut ended = pin!(self.ended.cancelled());
@@ -101,14 +101,14 @@ impl Peer for PeerService {
             let batch = batch?;
             received_bytes.inc_by(u64::try_from(batch.encoded_len()).unwrap_or(u64::MAX));
             let messages = batch.messages.into_iter().filter_map(from_wire).collect();
-            self.input(Input::Messages(messages))?;
+            self.send_to_raft(Input::Messages(messages))?;
         }
     }
 
     async fn snapshot(&self, r: Request<Streaming<SnapshotPiece>>) -> Result<Response<Empty>, Status> {
-        self.check(r.metadata())?;
+        self.check_sender(r.metadata())?;
         let input = self.incoming.receive(r.into_inner()).await?;
-        self.input(input)?;
+        self.send_to_raft(input)?;
         Ok(Response::new(Empty {}))
     }
 
@@ -120,26 +120,26 @@ impl Peer for PeerService {
     }
 
     async fn renew(&self, r: Request<RenewRequest>) -> Result<Response<RenewResponse>, Status> {
-        self.check(r.metadata())?;
+        self.check_sender(r.metadata())?;
         self.check_leader()?;
         let ttl = keep_alive(&self.context, r.get_ref().id).await?;
         Ok(Response::new(RenewResponse { ttl }))
     }
 
     async fn remaining(&self, r: Request<RenewRequest>) -> Result<Response<RenewResponse>, Status> {
-        self.check(r.metadata())?;
+        self.check_sender(r.metadata())?;
         self.check_leader()?;
         let ttl = self.context.shared.lessor.remaining_seconds(r.get_ref().id).unwrap_or(0);
         Ok(Response::new(RenewResponse { ttl }))
     }
 
     async fn hash(&self, r: Request<HashKvRequest>) -> Result<Response<HashKvResponse>, Status> {
-        self.check(r.metadata())?;
+        self.check_sender(r.metadata())?;
         hash(&self.context.shared, r.get_ref().revision).await.map(Response::new)
     }
 
     async fn promote(&self, r: Request<PromoteRequest>) -> Result<Response<MembersResponse>, Status> {
-        self.check(r.metadata())?;
+        self.check_sender(r.metadata())?;
         self.check_leader()?;
         // The member that forwarded the request has authorized it.
         let members = promote(&self.context, Principal::Member, r.get_ref().id).await?;

@@ -39,7 +39,7 @@ impl Drop for Reservation {
 }
 
 #[derive(Debug)]
-enum Admission {
+enum ReservationResult {
     Fits(Reservation),
     /// The request does not fit beside those in flight, and must wait for them.
     Later,
@@ -47,14 +47,14 @@ enum Admission {
 }
 
 impl Quota {
-    fn take(self: &Arc<Quota>, used: usize, bytes: usize, quota: u64) -> Admission {
+    fn reserve_if_fits(self: &Arc<Quota>, used: usize, bytes: usize, quota: u64) -> ReservationResult {
         let mut reserved = self.reserved.lock();
         let fits = |others: usize| used.saturating_add(others).saturating_add(bytes) as u64 <= quota;
         if fits(*reserved) {
             *reserved += bytes;
-            return Admission::Fits(Reservation { quota: self.clone(), bytes });
+            return ReservationResult::Fits(Reservation { quota: self.clone(), bytes });
         }
-        if *reserved > 0 { Admission::Later } else { Admission::Never }
+        if *reserved > 0 { ReservationResult::Later } else { ReservationResult::Never }
     }
 }
 
@@ -66,9 +66,9 @@ impl Context {
             return Err(RequestError::DiskFull);
         }
         match self.try_reserve(bytes)? {
-            Admission::Fits(reserved) => Ok(reserved),
-            Admission::Never => Err(self.raise_nospace_alarm().await?),
-            Admission::Later => {
+            ReservationResult::Fits(reserved) => Ok(reserved),
+            ReservationResult::Never => Err(self.raise_nospace_alarm().await?),
+            ReservationResult::Later => {
                 let waits = tokio::time::timeout(self.node.request_timeout, self.wait_for_space(bytes));
                 waits.await.map_err(|_| RequestError::TimedOut)?
             }
@@ -79,14 +79,14 @@ impl Context {
         let _waiting = self.quota.wait_lock.lock().await;
         loop {
             match self.try_reserve(bytes)? {
-                Admission::Fits(reserved) => return Ok(reserved),
-                Admission::Never => return Err(self.raise_nospace_alarm().await?),
-                Admission::Later => self.quota.freed.notified().await,
+                ReservationResult::Fits(reserved) => return Ok(reserved),
+                ReservationResult::Never => return Err(self.raise_nospace_alarm().await?),
+                ReservationResult::Later => self.quota.freed.notified().await,
             }
         }
     }
 
-    fn try_reserve(&self, bytes: usize) -> Result<Admission, RequestError> {
+    fn try_reserve(&self, bytes: usize) -> Result<ReservationResult, RequestError> {
         let state = self.shared.state.read();
         // CORRUPT is reported first, because freeing space would not help while it is raised.
         for (alarm, refusal) in
@@ -96,7 +96,7 @@ impl Context {
                 return Err(refusal);
             }
         }
-        Ok(self.quota.take(state.kv.size_bytes(), bytes, self.config.quota_bytes))
+        Ok(self.quota.reserve_if_fits(state.kv.size_bytes(), bytes, self.config.quota_bytes))
     }
 
     async fn raise_nospace_alarm(&self) -> Result<RequestError, RequestError> {
@@ -122,12 +122,21 @@ mod tests {
     #[test]
     fn a_write_blocked_by_reservations_waits() {
         let quota = Arc::new(Quota::default());
-        let Admission::Fits(first) = quota.take(10, 60, 100) else { panic!("it fits") };
-        assert!(matches!(quota.take(10, 30, 100), Admission::Fits(_)), "and is done at once");
-        assert!(matches!(quota.take(10, 31, 100), Admission::Later));
+        let ReservationResult::Fits(first) = quota.reserve_if_fits(10, 60, 100) else { panic!("it fits") };
+        assert!(matches!(quota.reserve_if_fits(10, 30, 100), ReservationResult::Fits(_)), "and is done at once");
+        assert!(matches!(quota.reserve_if_fits(10, 31, 100), ReservationResult::Later));
         drop(first);
-        assert!(matches!(quota.take(10, 90, 100), Admission::Fits(_)), "the first has added nothing");
-        assert!(matches!(quota.take(70, 31, 100), Admission::Never), "the first has added what it carried");
-        assert!(matches!(quota.take(0, usize::MAX, u64::MAX), Admission::Fits(_)), "without a limit");
+        assert!(
+            matches!(quota.reserve_if_fits(10, 90, 100), ReservationResult::Fits(_)),
+            "the first has added nothing"
+        );
+        assert!(
+            matches!(quota.reserve_if_fits(70, 31, 100), ReservationResult::Never),
+            "the first has added what it carried"
+        );
+        assert!(
+            matches!(quota.reserve_if_fits(0, usize::MAX, u64::MAX), ReservationResult::Fits(_)),
+            "without a limit"
+        );
     }
 }

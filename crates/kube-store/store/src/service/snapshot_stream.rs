@@ -14,7 +14,7 @@ use crate::shared::SharedState;
 pub fn stream(shared: &SharedState) -> BoxStream<'static, Result<pb::SnapshotResponse, Status>> {
     let (head, records) = {
         let state = shared.state.read();
-        (state.head(), state.kv.snapshot())
+        (state.checkpoint_header(), state.kv.snapshot())
     };
     let header = shared.header(head.revision);
     let (metrics, begun) = (shared.metrics.clone(), Instant::now());

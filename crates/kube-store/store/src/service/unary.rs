@@ -51,7 +51,7 @@ fn missing_bytes(mut framed: &[u8], max_bytes: usize) -> Result<usize, Status> {
         return Ok(PREFIX_BYTES - framed.len());
     }
     match (framed.get_u8(), framed.get_u32() as usize) {
-        (0, length) if length > max_bytes => Err(server::larger_than(length, max_bytes)),
+        (0, length) if length > max_bytes => Err(server::message_size_error(length, max_bytes)),
         (0, length) => {
             length.checked_sub(framed.len()).ok_or_else(|| Status::internal("more than one request message"))
         }

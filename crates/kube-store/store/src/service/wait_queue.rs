@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use mvcc::{Bounds, Event, Filter, KeyRange, KeyValue, Order, Range, Target};
+use mvcc::{Bounds, Event, Filter, KeyRange, KeyValue, Order, Range, SortTarget};
 use tonic::{Code, Status};
 
 use super::Context;
@@ -27,7 +27,7 @@ const SESSION_TTL_SECONDS: i64 = 60;
 const LEAVE_RETRY: Duration = Duration::from_millis(500);
 const LIMITS: mvcc::Limits = mvcc::Limits { events: 100, bytes: 1 << 20 };
 /// The ID of the only watch on an internal stream.
-const WATCH: i64 = 0;
+const WATCH_ID: i64 = 0;
 
 /// The waiters for one lock or election name.
 pub struct WaitQueue {
@@ -58,11 +58,11 @@ impl WaitQueue {
     }
 
     async fn txn(&self, txn: pb::TxnRequest) -> Result<pb::TxnResponse, Status> {
-        Kv(self.context.clone()).txn_as(self.principal.clone(), txn).await
+        Kv(self.context.clone()).txn_as_principal(self.principal.clone(), txn).await
     }
 
     fn check_readable(&self) -> Result<(), RequestError> {
-        Ok(self.context.shared.state.read().auth.guard(&self.principal).read(&self.keys())?)
+        Ok(self.context.shared.state.read().auth.permission_checker(&self.principal).check_read(&self.keys())?)
     }
 
     /// Checks permissions at the current auth revision. Users and roles may have changed during the wait, and that
@@ -73,7 +73,7 @@ impl WaitQueue {
             Principal::User(caller) => Principal::User(Caller { revision: state.auth.revision(), ..caller.clone() }),
             other => other.clone(),
         };
-        Ok(state.auth.guard(&principal).read(&self.keys())?)
+        Ok(state.auth.permission_checker(&principal).check_read(&self.keys())?)
     }
 
     /// Creates the lease's key in the queue, or finds the existing one.
@@ -83,7 +83,7 @@ impl WaitQueue {
         let key = Bytes::from([&self.prefix, format!("{lease:x}").as_bytes()].concat());
         let put = pb::PutRequest { key: key.clone(), value, lease, ..pb::PutRequest::default() };
         let get = pb::RangeRequest { key: key.clone(), ..pb::RangeRequest::default() };
-        let txn = if_created_at(&key, 0, Request::RequestPut(put), Some(Request::RequestRange(get)));
+        let txn = create_revision_txn(&key, 0, Request::RequestPut(put), Some(Request::RequestRange(get)));
         let joined = self.txn(txn).await?;
         let found = joined.responses.first().and_then(|op| match &op.response {
             Some(OpResponse::ResponseRange(range)) => range.kvs.first(),
@@ -101,7 +101,7 @@ impl WaitQueue {
     pub async fn wait_until_first(self, waiter: &Waiter) -> Result<pb::ResponseHeader, Status> {
         let mut waiting = LeaveOnDrop { queue: Some(self), waiter: waiter.clone() };
         let queue = waiting.queue.as_ref().expect("not given up yet");
-        queue.wait(waiter).await?;
+        queue.wait_for_predecessors(waiter).await?;
         queue.check_still_readable()?;
         // The local state may be stale, and the waiter's lease may have expired meanwhile.
         queue.context.read_index().await?;
@@ -116,7 +116,7 @@ impl WaitQueue {
 
     /// Waits until all older keys are deleted. The local state suffices: it holds the waiter's key, so it has seen
     /// every older one.
-    async fn wait(&self, waiter: &Waiter) -> Result<(), RequestError> {
+    async fn wait_for_predecessors(&self, waiter: &Waiter) -> Result<(), RequestError> {
         let older = Bounds { max_create: waiter.revision - 1, ..Bounds::default() };
         while let (Some(before), at) = self.find(self.keys(), older, Order::Descend)? {
             match self.wait_for_deletion(before.key.clone(), at).await {
@@ -138,7 +138,7 @@ impl WaitQueue {
     /// Returns the oldest or newest of the keys by create revision, and the revision of the read.
     fn find(&self, keys: KeyRange, bounds: Bounds, order: Order) -> Result<(Option<Arc<KeyValue>>, i64), RequestError> {
         let state = self.context.shared.state.read();
-        let range = Range { limit: 1, bounds, order, target: Target::Create, ..Range::of(keys) };
+        let range = Range { limit: 1, bounds, order, target: SortTarget::Create, ..Range::of(keys) };
         let found = state.kv.range(&range)?;
         Ok((found.kvs.into_iter().next(), found.revision))
     }
@@ -151,7 +151,7 @@ impl WaitQueue {
     }
 
     /// Watches all keys of the queue, starting at the revision `from`.
-    pub fn follow(&self, from: i64) -> InternalWatch {
+    pub fn watch_from(&self, from: i64) -> InternalWatch {
         InternalWatch::new(&self.context, self.keys(), from)
     }
 
@@ -162,7 +162,7 @@ impl WaitQueue {
         revision: i64,
         change: Request,
     ) -> Result<pb::TxnResponse, Status> {
-        self.txn(if_created_at(key, revision, change, None)).await
+        self.txn(create_revision_txn(key, revision, change, None)).await
     }
 
     /// Retries deleting the waiter's key until that succeeds or its lease is gone, because the key blocks later
@@ -188,7 +188,7 @@ impl WaitQueue {
 }
 
 /// Builds a transaction that compares a key's create revision.
-fn if_created_at(key: &Bytes, revision: i64, then: Request, or_else: Option<Request>) -> pb::TxnRequest {
+fn create_revision_txn(key: &Bytes, revision: i64, then: Request, or_else: Option<Request>) -> pb::TxnRequest {
     let compare = pb::Compare {
         key: key.clone(),
         result: CompareResult::Equal.into(),
@@ -235,9 +235,9 @@ pub struct InternalWatch {
 impl InternalWatch {
     pub fn new(context: &Context, range: KeyRange, from: i64) -> InternalWatch {
         let stream = Arc::new(watch_hub::Stream::new(ConnectionId::default()));
-        context.shared.hub.register(range.clone(), &stream, WATCH);
+        context.shared.hub.register(range.clone(), &stream, WATCH_ID);
         // There may already be events at or after `from`.
-        stream.mark(WATCH, from);
+        stream.mark_unread(WATCH_ID, from);
         let filter = Filter { range, no_put: false, no_delete: false };
         InternalWatch { context: context.clone(), stream, filter, next: from }
     }
@@ -245,16 +245,16 @@ impl InternalWatch {
     /// Waits for the next events. The result may be empty.
     pub async fn next(&mut self) -> Result<Vec<Event>, RequestError> {
         tokio::select! {
-            () = self.stream.marked() => {}
+            () = self.stream.wait_for_unread() => {}
             () = self.context.drain.cancelled() => return Err(RequestError::Stopped),
         }
         // Skip to the first unread revision. There are no events before it, and earlier revisions may be compacted.
-        let marked = self.stream.take_marked().remove(&WATCH).unwrap_or(self.next);
+        let marked = self.stream.take_unread().remove(&WATCH_ID).unwrap_or(self.next);
         let from = self.next.max(marked);
         let batch = self.context.shared.state.read().kv.history().read(from..i64::MAX, &self.filter, LIMITS, true)?;
         self.next = batch.next;
         if !batch.done {
-            self.stream.mark(WATCH, self.next);
+            self.stream.mark_unread(WATCH_ID, self.next);
         }
         Ok(batch.events)
     }
@@ -262,7 +262,7 @@ impl InternalWatch {
 
 impl Drop for InternalWatch {
     fn drop(&mut self) {
-        self.context.shared.hub.unregister(&self.filter.range, &self.stream, WATCH);
+        self.context.shared.hub.unregister(&self.filter.range, &self.stream, WATCH_ID);
     }
 }
 

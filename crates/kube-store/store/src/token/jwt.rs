@@ -32,16 +32,16 @@ struct Claims {
 struct PresentedClaims {
     username: String,
     revision: u64,
-    #[serde(default, deserialize_with = "number")]
+    #[serde(default, deserialize_with = "deserialize_numeric_claim")]
     exp: Option<f64>,
-    #[serde(default, deserialize_with = "number")]
+    #[serde(default, deserialize_with = "deserialize_numeric_claim")]
     nbf: Option<f64>,
-    #[serde(default, deserialize_with = "number")]
+    #[serde(default, deserialize_with = "deserialize_numeric_claim")]
     iat: Option<f64>,
 }
 
 /// A claim that is present must be a number. `null` is rejected, and does not mean that the token never expires.
-fn number<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<f64>, D::Error> {
+fn deserialize_numeric_claim<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<f64>, D::Error> {
     f64::deserialize(deserializer).map(Some)
 }
 
@@ -83,7 +83,7 @@ impl Jwt {
             let file = options.get(name).map(|path| std::fs::read(path).with_context(|| format!("cannot read {path}")));
             file.transpose()
         };
-        let (sign, verify) = keys(algorithm, read("priv-key")?, read("pub-key")?)?;
+        let (sign, verify) = parse_keys(algorithm, read("priv-key")?, read("pub-key")?)?;
         let mut validation = Validation::new(algorithm);
         validation.validate_aud = false;
         // The time claims are checked in [`Jwt::verify_token`], because the library treats a claim of the wrong type as
@@ -97,12 +97,12 @@ impl Jwt {
             validation: Arc::new(validation),
             ttl,
         };
-        jwt.check_pair()?;
+        jwt.check_key_pair()?;
         Ok(jwt)
     }
 
     /// Checks that the public key verifies what the private key signs.
-    fn check_pair(&self) -> Result<()> {
+    fn check_key_pair(&self) -> Result<()> {
         if self.sign.is_none() {
             return Ok(());
         }
@@ -129,7 +129,7 @@ impl Jwt {
     }
 
     /// Verifies a token, and returns its user with the auth revision at which it was issued.
-    pub fn caller(&self, token: &str) -> Result<Caller, Error> {
+    pub fn verify_token(&self, token: &str) -> Result<Caller, Error> {
         let claims = self.decode(token).ok_or(Error::InvalidToken)?;
         Ok(Caller { user: claims.username, revision: claims.revision })
     }
@@ -137,7 +137,7 @@ impl Jwt {
 
 type Keys = (Option<EncodingKey>, DecodingKey);
 
-fn keys(algorithm: Algorithm, private: Option<Vec<u8>>, public: Option<Vec<u8>>) -> Result<Keys> {
+fn parse_keys(algorithm: Algorithm, private: Option<Vec<u8>>, public: Option<Vec<u8>>) -> Result<Keys> {
     let family = algorithm.family();
     if family == AlgorithmFamily::Hmac {
         let secret = private.context("priv-key is missing")?;
@@ -246,13 +246,13 @@ mod tests {
         let token = both.assign("ann", 7).expect("a key to sign with");
         let ann = Caller { user: "ann".to_owned(), revision: 7 };
         for jwt in [&both, &private, &public] {
-            assert_eq!(jwt.caller(&token), Ok(ann.clone()));
+            assert_eq!(jwt.verify_token(&token), Ok(ann.clone()));
         }
-        assert_eq!(other.caller(&token), Err(Error::InvalidToken));
-        assert_eq!(both.caller("nonsense"), Err(Error::InvalidToken));
+        assert_eq!(other.verify_token(&token), Err(Error::InvalidToken));
+        assert_eq!(both.verify_token("nonsense"), Err(Error::InvalidToken));
         assert!(public.assign("ann", 7).is_err());
         let old = both.sign("ann", 7, now_seconds() - 1).expect("a key to sign with");
-        assert_eq!(both.caller(&old), Err(Error::InvalidToken));
+        assert_eq!(both.verify_token(&old), Err(Error::InvalidToken));
     }
 
     /// A token that names another algorithm, or `none`, must not be verified with that algorithm.
@@ -265,11 +265,11 @@ mod tests {
         let claims = Claims { username: "root".to_owned(), revision: 9, exp: now_seconds() + 60 };
         let key = EncodingKey::from_secret(&public).expect("not empty");
         let forged = jsonwebtoken::encode(&Header::new(Algorithm::HS256), &claims, &key).expect("a secret signs");
-        assert_eq!(jwt.caller(&forged), Err(Error::InvalidToken));
+        assert_eq!(jwt.verify_token(&forged), Err(Error::InvalidToken));
         let (_, body) = forged.split_once('.').expect("three parts");
         let (body, _) = body.split_once('.').expect("three parts");
         // {"alg":"none"}
-        assert_eq!(jwt.caller(&format!("eyJhbGciOiJub25lIn0.{body}.")), Err(Error::InvalidToken));
+        assert_eq!(jwt.verify_token(&format!("eyJhbGciOiJub25lIn0.{body}.")), Err(Error::InvalidToken));
     }
 
     /// The key was written by `openssl ecparam -genkey`.
@@ -292,7 +292,7 @@ mod tests {
             let path = path.display().to_string();
             let jwt = Jwt::load(BTreeMap::from([("sign-method", method), ("priv-key", path.as_str())])).expect("a key");
             let token = jwt.assign("ann", 7).expect("a key to sign with");
-            assert_eq!(jwt.caller(&token).map(|caller| caller.user).as_deref(), Ok("ann"));
+            assert_eq!(jwt.verify_token(&token).map(|caller| caller.user).as_deref(), Ok("ann"));
         }
     }
 
@@ -307,7 +307,7 @@ mod tests {
             let mut claims = serde_json::json!({"username": "ann", "revision": 7});
             claims.as_object_mut().expect("one").extend(times.as_object().expect("one").clone());
             let token = jsonwebtoken::encode(&Header::new(jwt.algorithm), &claims, key).expect("a key signs");
-            assert_eq!(jwt.caller(&token).is_ok(), counts, "{times}");
+            assert_eq!(jwt.verify_token(&token).is_ok(), counts, "{times}");
         };
         check(serde_json::json!({}), true);
         check(serde_json::json!({"exp": now + 60, "nbf": now - 60, "iat": now - 60}), true);

@@ -12,7 +12,7 @@ use std::time::Duration;
 use anyhow::{Context, Result, bail, ensure};
 
 pub use jwt::Jwt;
-pub use simple::Simple;
+pub use simple::SimpleTokens;
 
 /// The parsed `--auth-token` flag, with its keys loaded.
 #[derive(Debug, Clone)]
@@ -48,14 +48,14 @@ fn parse_options(text: &str) -> Result<BTreeMap<&str, &str>> {
 }
 
 pub enum Tokens {
-    Simple(Simple),
+    Simple(SimpleTokens),
     Jwt(Jwt),
 }
 
 impl From<Config> for Tokens {
     fn from(config: Config) -> Tokens {
         match config {
-            Config::Simple { ttl } => Tokens::Simple(Simple::new(ttl)),
+            Config::Simple { ttl } => Tokens::Simple(SimpleTokens::new(ttl)),
             Config::Jwt(jwt) => Tokens::Jwt(jwt),
         }
     }

@@ -7,28 +7,28 @@ use parking_lot::Mutex;
 use rand::RngExt;
 
 /// The length of the random part. With 52 letters, it has 91 bits.
-const LETTERS: usize = 16;
+const RANDOM_PART_LETTERS: usize = 16;
 /// Beyond this number, the least recently used token is evicted, and its holder must authenticate again.
 const MAX_TOKENS: usize = 100_000;
 
-struct Assigned {
+struct TokenEntry {
     user: String,
     until: Instant,
 }
 
-pub struct Simple {
+pub struct SimpleTokens {
     ttl: Duration,
-    assigned: Mutex<HashMap<String, Assigned>>,
+    assigned: Mutex<HashMap<String, TokenEntry>>,
 }
 
-impl Simple {
-    pub fn new(ttl: Duration) -> Simple {
-        Simple { ttl, assigned: Mutex::new(HashMap::new()) }
+impl SimpleTokens {
+    pub fn new(ttl: Duration) -> SimpleTokens {
+        SimpleTokens { ttl, assigned: Mutex::new(HashMap::new()) }
     }
 
     pub fn random_part() -> String {
         let mut rng = rand::rng();
-        (0..LETTERS).map(|_| char::from(rng.sample(rand::distr::Alphabetic))).collect()
+        (0..RANDOM_PART_LETTERS).map(|_| char::from(rng.sample(rand::distr::Alphabetic))).collect()
     }
 
     pub fn assign(&self, token: String, user: String, now: Instant) {
@@ -38,7 +38,7 @@ impl Simple {
             let oldest = assigned.iter().min_by_key(|(_, token)| token.until).map(|(name, _)| name.clone());
             oldest.and_then(|oldest| assigned.remove(&oldest));
         }
-        assigned.insert(token, Assigned { user, until: now + self.ttl });
+        assigned.insert(token, TokenEntry { user, until: now + self.ttl });
     }
 
     /// Returns the token's user, and extends the token's lifetime.
@@ -58,7 +58,7 @@ impl Simple {
     }
 
     /// Returns the log index of the token's assignment, which is part of the token.
-    pub fn index(token: &str) -> Option<u64> {
+    pub fn log_index_of(token: &str) -> Option<u64> {
         token.split_once('.')?.1.parse().ok()
     }
 }
@@ -71,7 +71,7 @@ mod tests {
     fn tokens_live_while_they_are_used() {
         let start = Instant::now();
         let at = |seconds| start + Duration::from_secs(seconds);
-        let tokens = Simple::new(Duration::from_secs(10));
+        let tokens = SimpleTokens::new(Duration::from_secs(10));
         for (token, user) in [("a.1", "ann"), ("b.2", "bob"), ("c.3", "ann")] {
             tokens.assign(token.to_owned(), user.to_owned(), at(0));
         }
@@ -89,9 +89,9 @@ mod tests {
 
     #[test]
     fn a_token_tells_its_index() {
-        let token = format!("{}.{}", Simple::random_part(), 42);
-        assert_eq!((Simple::index(&token), token.len()), (Some(42), LETTERS + 3));
-        assert_eq!(Simple::index("nonsense"), None);
-        assert_eq!(Simple::index("a.b"), None);
+        let token = format!("{}.{}", SimpleTokens::random_part(), 42);
+        assert_eq!((SimpleTokens::log_index_of(&token), token.len()), (Some(42), RANDOM_PART_LETTERS + 3));
+        assert_eq!(SimpleTokens::log_index_of("nonsense"), None);
+        assert_eq!(SimpleTokens::log_index_of("a.b"), None);
     }
 }

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use ::history::{At, History, Keys, Message, Outcome, Range, Request, Watch, check};
 use etcd_client::Client;
-use recorder::observer::{End, observe, resumed, watches};
+use recorder::observer::{WatchEnd, initial_watches, observe, resumed_watch};
 use recorder::{Recorder, TICKS_PER_SECOND, Worker};
 use tokio::sync::watch;
 use tokio::time::timeout;
@@ -27,9 +27,9 @@ struct RunState {
 
 async fn work(mut worker: Worker, mut client: Client, recorder: Arc<Recorder>, mut run_state: RunState) {
     for _ in 0..OPERATIONS_PER_CLIENT {
-        let request = worker.request();
+        let request = worker.random_request();
         let outcome = recorder.run(worker.number, &mut client, request).await;
-        worker.learn(&outcome);
+        worker.record_outcome(&outcome);
         if outcome == Outcome::Unknown {
             run_state.up.wait_for(|up| *up).await.expect("the test is waiting");
         }
@@ -47,9 +47,9 @@ async fn watch_on(
     loop {
         run_state.up.wait_for(|up| *up).await.expect("the test is waiting");
         let end = observe(&mut watch, &mut client, &recorder, run_state.last.clone(), DEADLINE).await;
-        let next = resumed(&watch);
+        let next = resumed_watch(&watch);
         watches.push(std::mem::replace(&mut watch, next));
-        if end == End::Complete {
+        if end == WatchEnd::Complete {
             return watches;
         }
     }
@@ -68,12 +68,12 @@ async fn the_history_is_linearizable_across_two_kills() {
         workers.push(tokio::spawn(work(worker, server.client().await, recorder.clone(), run_state.clone())));
     }
     let mut observers = Vec::new();
-    for watch in watches(FIRST_OBSERVER) {
+    for watch in initial_watches(FIRST_OBSERVER) {
         let observer = watch_on(watch, server.client().await, recorder.clone(), run_state.clone());
         observers.push(tokio::spawn(observer));
     }
     for kill in KILLS {
-        while recorder.answered() < kill {
+        while recorder.answered_count() < kill {
             timeout(DEADLINE, recorder.progress.notified()).await.expect("the clients get on");
         }
         up.send_replace(false);
@@ -88,7 +88,8 @@ async fn the_history_is_linearizable_across_two_kills() {
     let seen = recorder.run(0, &mut server.client().await, everything).await;
     let Outcome::Answered { revision, .. } = seen else { panic!("the server is there: {seen:?}") };
     last.send_replace(revision);
-    let mut history = History { operations: recorder.take(), ticks_per_second: TICKS_PER_SECOND, ..History::default() };
+    let mut history =
+        History { operations: recorder.take_operations(), ticks_per_second: TICKS_PER_SECOND, ..History::default() };
     for observer in observers {
         history.watches.extend(timeout(DEADLINE, observer).await.expect("in time").expect("no panic"));
     }
@@ -111,7 +112,7 @@ fn judge(history: &History) {
     // A history in which nothing happened would pass as well.
     assert!(seen > KILLS[1] / 4, "{seen} events");
     assert!(
-        history.watches.len() >= watches(FIRST_OBSERVER).len() * (1 + KILLS.len()),
+        history.watches.len() >= initial_watches(FIRST_OBSERVER).len() * (1 + KILLS.len()),
         "every kill breaks every watch"
     );
 }

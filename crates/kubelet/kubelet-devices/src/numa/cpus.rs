@@ -4,7 +4,7 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
 use kubelet_config::resource_managers::CpuOptions;
-use podsync::cpus::{self, Set, Topology};
+use podsync::cpus::{self, CpuSet, Topology};
 
 use super::Mask;
 
@@ -30,7 +30,7 @@ impl Layout {
     }
 
     /// With `full-pcpus-only`, drops the CPUs of partly used cores.
-    pub fn usable(&self, mut free: Set) -> Set {
+    pub fn usable_cpus(&self, mut free: CpuSet) -> CpuSet {
         if self.options.full_cores {
             let used: BTreeSet<_> =
                 self.cores.iter().filter(|(cpu, _)| !free.contains(cpu)).map(|(_, core)| core).collect();
@@ -40,21 +40,21 @@ impl Layout {
     }
 
     /// Takes `count` CPUs, as many as possible of them within `affinity`. Returns `None` if there are too few.
-    pub fn take(&self, count: usize, free: &Set, affinity: Mask) -> Option<Set> {
-        let (near, far): (Set, Set) = free.iter().partition(|cpu| self.node(**cpu) & affinity != 0);
+    pub fn take_with_affinity(&self, count: usize, free: &CpuSet, affinity: Mask) -> Option<CpuSet> {
+        let (near, far): (CpuSet, CpuSet) = free.iter().partition(|cpu| self.node(**cpu) & affinity != 0);
         let aligned = self.take_any(count.min(near.len()), &near)?;
         Some(&aligned | &self.take_any(count - aligned.len(), &far)?)
     }
 
-    fn take_any(&self, count: usize, free: &Set) -> Option<Set> {
-        let mut shares = pack(count, free, &self.nodes)?;
+    fn take_any(&self, count: usize, free: &CpuSet) -> Option<CpuSet> {
+        let mut shares = pack_into_groups(count, free, &self.nodes)?;
         if self.options.distribute_across_numa && shares.len() > 1 {
-            shares = spread(count, split(free, &self.nodes), shares.len(), self.granularity());
+            shares = spread_over_groups(count, group_cpus(free, &self.nodes), shares.len(), self.granularity());
         }
-        let mut taken = Set::new();
+        let mut taken = CpuSet::new();
         for (count, node) in shares {
-            for (count, cache) in pack(count, &node, &self.caches)? {
-                taken.extend(cpus::take(count, &cache, &self.cores)?);
+            for (count, cache) in pack_into_groups(count, &node, &self.caches)? {
+                taken.extend(cpus::select_cpus(count, &cache, &self.cores)?);
             }
         }
         Some(taken)
@@ -62,8 +62,8 @@ impl Layout {
 }
 
 /// Groups CPUs, largest group first.
-fn split(free: &Set, group_of: &BTreeMap<u32, u64>) -> Vec<Set> {
-    let mut groups = BTreeMap::<_, Set>::new();
+fn group_cpus(free: &CpuSet, group_of: &BTreeMap<u32, u64>) -> Vec<CpuSet> {
+    let mut groups = BTreeMap::<_, CpuSet>::new();
     for cpu in free {
         groups.entry(group_of.get(cpu)).or_default().insert(*cpu);
     }
@@ -73,8 +73,8 @@ fn split(free: &Set, group_of: &BTreeMap<u32, u64>) -> Vec<Set> {
 }
 
 /// Divides a request among as few groups as possible, and ends with the smallest group that holds the rest.
-fn pack(mut count: usize, free: &Set, group_of: &BTreeMap<u32, u64>) -> Option<Vec<(usize, Set)>> {
-    let (mut groups, mut shares) = (split(free, group_of), Vec::new());
+fn pack_into_groups(mut count: usize, free: &CpuSet, group_of: &BTreeMap<u32, u64>) -> Option<Vec<(usize, CpuSet)>> {
+    let (mut groups, mut shares) = (group_cpus(free, group_of), Vec::new());
     while count > 0 {
         let rank = |index: &usize| (groups[*index].len() < count, groups[*index].len().abs_diff(count));
         let best = (0..groups.len()).min_by_key(rank)?;
@@ -87,7 +87,7 @@ fn pack(mut count: usize, free: &Set, group_of: &BTreeMap<u32, u64>) -> Option<V
 }
 
 /// Distributes a request round-robin over the first `width` groups, `step` CPUs at a time.
-fn spread(mut count: usize, groups: Vec<Set>, width: usize, step: usize) -> Vec<(usize, Set)> {
+fn spread_over_groups(mut count: usize, groups: Vec<CpuSet>, width: usize, step: usize) -> Vec<(usize, CpuSet)> {
     let mut shares = Vec::from_iter(groups.into_iter().take(width).map(|group| (0, group)));
     let rounds = count;
     for _ in 0..rounds {
@@ -130,8 +130,8 @@ mod tests {
             (CpuOptions { full_cores: true, ..plain }, 2, "1,3,8-15", 0, "8-9"),
         ] {
             let layout = layout(options);
-            let free = layout.usable(cpus::parse(free).expect("a CPU list"));
-            assert_eq!(layout.take(count, &free, affinity), cpus::parse(expected), "{options:?}");
+            let free = layout.usable_cpus(cpus::parse(free).expect("a CPU list"));
+            assert_eq!(layout.take_with_affinity(count, &free, affinity), cpus::parse(expected), "{options:?}");
         }
     }
 
@@ -142,11 +142,11 @@ mod tests {
             let [full_cores, distribute_across_numa, align_by_cache]: [bool; 3] = rng.random();
             let layout =
                 layout(CpuOptions { full_cores, distribute_across_numa, align_by_cache, strict_reservation: false });
-            let free = layout.usable((0..16).filter(|_| rng.random_bool(0.8)).collect());
+            let free = layout.usable_cpus((0..16).filter(|_| rng.random_bool(0.8)).collect());
             let count = rng.random_range(1..12usize) * layout.granularity();
-            let taken = layout.take(count, &free, rng.random_range(0..4));
-            assert_eq!(taken.as_ref().map(Set::len), (count <= free.len()).then_some(count));
-            assert!(taken.is_none_or(|taken| taken.is_subset(&free) && layout.usable(taken.clone()) == taken));
+            let taken = layout.take_with_affinity(count, &free, rng.random_range(0..4));
+            assert_eq!(taken.as_ref().map(CpuSet::len), (count <= free.len()).then_some(count));
+            assert!(taken.is_none_or(|taken| taken.is_subset(&free) && layout.usable_cpus(taken.clone()) == taken));
         }
     }
 }

@@ -27,7 +27,7 @@ impl Hints {
     }
 
     /// Builds hints for `count` CPUs or devices, each given by its NUMA nodes. A hint must cover all `reusable` ones.
-    pub fn of_units(count: u64, all: &[Mask], free: &[Mask], reusable: &[Mask]) -> Self {
+    pub fn for_cpus_or_devices(count: u64, all: &[Mask], free: &[Mask], reusable: &[Mask]) -> Self {
         let within = |units: &[Mask], mask: Mask| units.iter().filter(|unit| *unit & mask != 0).count() as u64;
         Self::new(union(all.iter().copied()), &|mask| within(all, mask) >= count, &|mask| {
             reusable.iter().all(|unit| *unit == 0 || unit & mask != 0)
@@ -81,7 +81,7 @@ mod tests {
 
     /// A machine with two units on each of two nodes.
     fn request(count: u64, free: &[Mask]) -> Hints {
-        Hints::of_units(count, &[1, 1, 2, 2], free, &[])
+        Hints::for_cpus_or_devices(count, &[1, 1, 2, 2], free, &[])
     }
 
     #[test]
@@ -95,7 +95,7 @@ mod tests {
             ("different nodes", vec![request(1, &[1]), request(1, &[2])], [Some(1), None, None]),
             ("different widths", vec![request(3, &[1, 1, 2]), request(1, &[2])], [Some(3), None, None]),
             ("infeasible", vec![request(1, &[])], [Some(0), None, None]),
-            ("reused", vec![Hints::of_units(1, &[1, 2], &[1], &[2])], [Some(2); 3]),
+            ("reused", vec![Hints::for_cpus_or_devices(1, &[1, 2], &[1], &[2])], [Some(2); 3]),
         ] {
             let chosen = [BestEffort, Restricted, SingleNumaNode].map(|policy| merge(policy, &requests, &|_| 0));
             assert_eq!(chosen, expected, "{name}");
@@ -104,7 +104,7 @@ mod tests {
 
     #[test]
     fn distance_breaks_ties() {
-        let requests = [Hints::of_units(2, &[1, 2, 4], &[1, 2, 4], &[])];
+        let requests = [Hints::for_cpus_or_devices(2, &[1, 2, 4], &[1, 2, 4], &[])];
         assert_eq!(merge(Restricted, &requests, &|mask| u64::from(mask != 0b101)), Some(0b101));
     }
 }

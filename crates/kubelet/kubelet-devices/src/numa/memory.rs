@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 
 use super::hints::Hints;
-use super::{Mask, bit, nodes, union};
+use super::{Mask, node_mask, nodes, union};
 
 pub const MEMORY: &str = "memory";
 
@@ -20,7 +20,7 @@ pub type Capacity = BTreeMap<u32, Amounts>;
 
 /// The memory of one container.
 #[derive(Clone, Debug, Deserialize, Serialize)]
-pub struct Block {
+pub struct MemoryBlock {
     pub container: String,
     pub nodes: Mask,
     pub amounts: Amounts,
@@ -32,12 +32,12 @@ pub struct Block {
 pub struct Pool<'a> {
     pub capacity: &'a Capacity,
     /// The blocks of each other pod, in start order.
-    pub others: Vec<Vec<Block>>,
-    pub own: Vec<Block>,
+    pub others: Vec<Vec<MemoryBlock>>,
+    pub own: Vec<MemoryBlock>,
 }
 
 /// Returns what a pod uses within `mask` once its init containers have exited, and at its peak.
-fn usage(blocks: &[Block], mask: Mask, name: &str) -> (u64, u64) {
+fn steady_and_peak_usage(blocks: &[MemoryBlock], mask: Mask, name: &str) -> (u64, u64) {
     blocks.iter().filter(|block| block.nodes & mask != 0).fold((0, 0), |(running, peak), block| {
         let total = running + block.amounts.get(name).unwrap_or(&0);
         (if block.is_init { running } else { total }, peak.max(total))
@@ -52,15 +52,16 @@ impl Pool<'_> {
     /// Returns whether the NUMA nodes in `mask` have enough free memory, even if `mask` overlaps another set in use.
     pub fn has_room(&self, request: &Amounts, mask: Mask) -> bool {
         request.iter().all(|(name, bytes)| {
-            let others: u64 = self.others.iter().map(|pod| usage(pod, mask, name).1).sum();
-            self.allocatable(mask, name).saturating_sub(others + usage(&self.own, mask, name).0) >= *bytes
+            let others: u64 = self.others.iter().map(|pod| steady_and_peak_usage(pod, mask, name).1).sum();
+            self.allocatable(mask, name).saturating_sub(others + steady_and_peak_usage(&self.own, mask, name).0)
+                >= *bytes
         })
     }
 
     pub fn hints(&self, request: &Amounts) -> Hints {
         let blocks = || self.others.iter().flatten().chain(&self.own);
         Hints::new(
-            union(self.capacity.keys().copied().map(bit)),
+            union(self.capacity.keys().copied().map(node_mask)),
             &|mask| request.iter().all(|(name, bytes)| self.allocatable(mask, name) >= *bytes),
             &|mask| {
                 blocks().all(|block| block.nodes == mask || block.nodes & mask == 0) && self.has_room(request, mask)
@@ -69,7 +70,7 @@ impl Pool<'_> {
     }
 
     /// Chooses the smallest set of NUMA nodes that fits the request, among the sets that cover the most of `affinity`.
-    pub fn choose(&self, request: &Amounts, affinity: Mask) -> Option<Mask> {
+    pub fn choose_numa_nodes(&self, request: &Amounts, affinity: Mask) -> Option<Mask> {
         let rank = |mask: &Mask| ((affinity & !mask).count_ones(), mask.count_ones());
         self.hints(request).feasible.into_iter().min_by_key(rank)
     }
@@ -83,8 +84,8 @@ mod tests {
         [(MEMORY.to_owned(), bytes)].into()
     }
 
-    fn block(nodes: Mask, bytes: u64, is_init: bool) -> Block {
-        Block { container: String::new(), nodes, amounts: amounts(bytes), is_init }
+    fn block(nodes: Mask, bytes: u64, is_init: bool) -> MemoryBlock {
+        MemoryBlock { container: String::new(), nodes, amounts: amounts(bytes), is_init }
     }
 
     #[test]
@@ -103,7 +104,7 @@ mod tests {
             ("peak of another pod", vec![block(1, 6, true), block(1, 5, false)], vec![], 4, 0, Some(1)),
         ] {
             let pool = Pool { capacity, others: vec![other], own };
-            assert_eq!(pool.choose(&amounts(bytes), affinity), expected, "{name}");
+            assert_eq!(pool.choose_numa_nodes(&amounts(bytes), affinity), expected, "{name}");
         }
     }
 
@@ -111,6 +112,6 @@ mod tests {
     fn memory_follows_huge_pages() {
         let both = Amounts::from([(MEMORY.to_owned(), 10), ("hugepages-2Mi".to_owned(), 2)]);
         let capacity = &[(0, amounts(10)), (1, both.clone())].into();
-        assert_eq!(Pool { capacity, others: Vec::new(), own: Vec::new() }.choose(&both, 0), Some(2));
+        assert_eq!(Pool { capacity, others: Vec::new(), own: Vec::new() }.choose_numa_nodes(&both, 0), Some(2));
     }
 }

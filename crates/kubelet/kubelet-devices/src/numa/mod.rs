@@ -14,12 +14,12 @@ use podsync::pod as spec;
 pub type Mask = u64;
 
 /// The mask of one node, or an empty one for an ID that is out of range.
-pub fn bit(node: u32) -> Mask {
+pub fn node_mask(node: u32) -> Mask {
     Mask::checked_shl(1, node).unwrap_or(0)
 }
 
 pub fn nodes(mask: Mask) -> impl Iterator<Item = u32> {
-    (0..Mask::BITS).filter(move |node| mask & bit(*node) != 0)
+    (0..Mask::BITS).filter(move |node| mask & node_mask(*node) != 0)
 }
 
 pub fn union(masks: impl IntoIterator<Item = Mask>) -> Mask {
@@ -59,7 +59,7 @@ pub fn containers_in_start_order(pod: &Pod) -> Vec<ContainerEntry<'_>> {
 }
 
 /// The largest amount that the containers use at one time.
-pub fn peak(entries: &[ContainerEntry<'_>], amount: impl Fn(&Container) -> u64) -> u64 {
+pub fn peak_request(entries: &[ContainerEntry<'_>], amount: impl Fn(&Container) -> u64) -> u64 {
     let (mut running, mut peak) = (0u64, 0);
     for entry in entries {
         let total = running.saturating_add(amount(entry.container));
@@ -80,6 +80,6 @@ mod tests {
         let containers = ["1", "4", "2", "1"].map(|name| Container { name: name.into(), ..Container::default() });
         let entries =
             containers.each_ref().map(|container| ContainerEntry { container, is_init: container.name == "4" });
-        assert_eq!(peak(&entries, |container| container.name.parse().expect("a number")), 5);
+        assert_eq!(peak_request(&entries, |container| container.name.parse().expect("a number")), 5);
     }
 }

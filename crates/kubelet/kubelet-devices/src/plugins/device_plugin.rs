@@ -68,7 +68,7 @@ impl Resources {
     }
 
     /// Updates a resource, unless another plugin has taken it over.
-    fn change(&self, name: &str, by: &Arc<Plugin>, change: impl FnOnce(&mut Resource)) {
+    fn update_resource(&self, name: &str, by: &Arc<Plugin>, change: impl FnOnce(&mut Resource)) {
         let mut all = self.by_name.lock();
         all.get_mut(name).filter(|of| of.plugin.as_ref().is_some_and(|own| Arc::ptr_eq(own, by))).map(change);
     }
@@ -151,7 +151,7 @@ fn register(deps: &Arc<dyn RegistrationDeps>, dir: &Path, request: RegisterReque
     }
     check_name(&request.resource_name)?;
     let (deps, socket) = (deps.clone(), dir.join(request.endpoint.trim_start_matches('/')));
-    tokio::spawn(async move { follow(deps.settings(), deps.plugins(), &request.resource_name, &socket).await });
+    tokio::spawn(async move { watch_devices(deps.settings(), deps.plugins(), &request.resource_name, &socket).await });
     Ok(())
 }
 
@@ -167,7 +167,7 @@ async fn connect(socket: &Path) -> Result<Plugin, String> {
 }
 
 /// Follows a plugin's `ListAndWatch` stream. When that ends, all its devices become unhealthy.
-pub(crate) async fn follow(settings: &Settings, plugins: &Plugins, name: &str, socket: &Path) {
+pub(crate) async fn watch_devices(settings: &Settings, plugins: &Plugins, name: &str, socket: &Path) {
     let plugin = match connect(socket).await {
         Ok(plugin) => Arc::new(plugin),
         Err(error) => return tracing::warn!(error, resource = name, "failed to connect to device plugin"),
@@ -177,18 +177,18 @@ pub(crate) async fn follow(settings: &Settings, plugins: &Plugins, name: &str, s
     let Ok(lists) = Box::pin(client.list_and_watch(Empty {})).await else { return };
     let mut lists = lists.into_inner();
     while let Ok(Some(list)) = lists.message().await {
-        let locations = list.devices.iter().map(|device| (device.id.clone(), location(device))).collect();
+        let locations = list.devices.iter().map(|device| (device.id.clone(), numa_mask(device))).collect();
         let devices = list.devices.into_iter().map(|device| (device.id, device.health == "Healthy")).collect();
-        connection.change(|resource| {
+        connection.update_resource(|resource| {
             resource.devices = devices;
             resource.locations = locations;
         });
     }
 }
 
-fn location(device: &Device) -> Mask {
+fn numa_mask(device: &Device) -> Mask {
     let nodes = device.topology.iter().flat_map(|topology| &topology.nodes);
-    numa::union(nodes.filter_map(|node| u32::try_from(node.id).ok()).map(numa::bit))
+    numa::union(nodes.filter_map(|node| u32::try_from(node.id).ok()).map(numa::node_mask))
 }
 
 struct Connection<'a> {
@@ -210,16 +210,16 @@ impl<'a> Connection<'a> {
         Self { plugins, name, plugin }
     }
 
-    fn change(&self, change: impl FnOnce(&mut Resource)) {
-        self.plugins.devices.change(self.name, &self.plugin, change);
-        self.plugins.changed();
+    fn update_resource(&self, change: impl FnOnce(&mut Resource)) {
+        self.plugins.devices.update_resource(self.name, &self.plugin, change);
+        self.plugins.notify_changed();
     }
 }
 
 impl Drop for Connection<'_> {
     fn drop(&mut self) {
         tracing::info!(resource = self.name, "device plugin disconnected");
-        self.change(|resource| {
+        self.update_resource(|resource| {
             resource.plugin = None;
             resource.devices.values_mut().for_each(|healthy| *healthy = false);
         });

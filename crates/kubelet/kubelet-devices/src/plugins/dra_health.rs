@@ -28,9 +28,9 @@ pub const UNKNOWN: Health = ("Unknown", None);
 
 /// The reports of one driver and their expiry, by pool and device name.
 #[derive(Default)]
-pub struct Reports(BTreeMap<(String, String), (Health, Instant)>);
+pub struct HealthReports(BTreeMap<(String, String), (Health, Instant)>);
 
-impl Reports {
+impl HealthReports {
     pub fn get(&self, pool: &str, device: &str) -> Health {
         self.0.get(&(pool.to_owned(), device.to_owned())).map_or(UNKNOWN, |(health, _)| health.clone())
     }
@@ -64,7 +64,7 @@ fn truncate(message: String) -> String {
 }
 
 /// Returns the method of the newest health service that a driver has. Both versions have the same messages.
-fn method(info: &PluginInfo) -> &'static str {
+fn health_method_path(info: &PluginInfo) -> &'static str {
     if info.supported_versions.iter().any(|service| service == "v1.DRAResourceHealth") {
         "/v1.DRAResourceHealth/NodeWatchResources"
     } else {
@@ -73,13 +73,13 @@ fn method(info: &PluginInfo) -> &'static str {
 }
 
 /// Keeps the reports of the driver that registered through `socket` current. Returns if it has no health service.
-pub async fn follow(plugins: &Plugins, info: &PluginInfo, socket: &Path, endpoint: &Path) {
+pub async fn track_health(plugins: &Plugins, info: &PluginInfo, socket: &Path, endpoint: &Path) {
     let name = info.name.as_str();
-    let reports = Arc::new(Mutex::new(Reports::default()));
+    let reports = Arc::new(Mutex::new(HealthReports::default()));
     plugins.dra_health.add(name, socket, reports.clone());
     let mut client = Grpc::new(cri::lazy_channel(endpoint));
     loop {
-        let error = Box::pin(watch(plugins, &mut client, method(info), &reports)).await.err();
+        let error = Box::pin(watch(plugins, &mut client, health_method_path(info), &reports)).await.err();
         tracing::debug!(?error, driver = name, "DRA health stream ended");
         if !std::mem::take(&mut reports.lock().0).is_empty() {
             plugins.health_changes.notify_one();
@@ -95,7 +95,7 @@ async fn watch(
     plugins: &Plugins,
     client: &mut Grpc<Channel>,
     method: &'static str,
-    reports: &Mutex<Reports>,
+    reports: &Mutex<HealthReports>,
 ) -> tonic::Result<()> {
     client.ready().await.map_err(|error| tonic::Status::unavailable(error.to_string()))?;
     let (request, path) = (tonic::Request::new(NodeWatchResourcesRequest {}), PathAndQuery::from_static(method));
@@ -125,7 +125,7 @@ mod tests {
                 health_check_timeout_seconds: seconds,
                 message: "é".repeat(600),
             };
-            let (mut reports, now) = (Reports::default(), Instant::now());
+            let (mut reports, now) = (HealthReports::default(), Instant::now());
             assert!(reports.update(vec![report.clone()], now));
             assert!(!reports.update(vec![report], now));
             assert!(!reports.update(Vec::new(), now + Duration::from_secs(lifetime - 1)));
@@ -139,7 +139,9 @@ mod tests {
     fn the_v1_service_is_used_if_the_driver_registers_it() {
         for (service, version) in [("v1.DRAResourceHealth", "/v1."), ("v1.DRAPlugin", "/v1alpha1.")] {
             let supported_versions = vec!["v1alpha1.DRAResourceHealth".to_owned(), service.to_owned()];
-            assert!(method(&PluginInfo { supported_versions, ..PluginInfo::default() }).starts_with(version));
+            assert!(
+                health_method_path(&PluginInfo { supported_versions, ..PluginInfo::default() }).starts_with(version)
+            );
         }
     }
 }

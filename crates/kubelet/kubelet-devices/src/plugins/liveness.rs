@@ -36,7 +36,7 @@ pub async fn unreachable(endpoint: &Path) -> io::Error {
     }
 }
 
-pub async fn reachable(endpoint: &Path) {
+pub async fn wait_until_reachable(endpoint: &Path) {
     let mut delay = MIN_RECONNECT_DELAY;
     loop {
         tokio::time::sleep(delay).await;

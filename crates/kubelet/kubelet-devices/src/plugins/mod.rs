@@ -100,7 +100,7 @@ pub struct Plugins {
     pub dra: Registry<DraDriver>,
     pub devices: device_plugin::Resources,
     pub(crate) dra_v1beta1: Registry<BetaDraDriver>,
-    pub(crate) dra_health: Registry<Mutex<dra_health::Reports>>,
+    pub(crate) dra_health: Registry<Mutex<dra_health::HealthReports>>,
     /// When each DRA driver unregistered, if that was recently.
     pub(crate) dra_unregistered_at: Mutex<BTreeMap<String, tokio::time::Instant>>,
     pub(crate) health_changes: Notify,
@@ -129,14 +129,14 @@ impl Plugins {
             let info = wire::csi::NodeGetInfoResponse { max_volumes_per_node: limit, ..old.info.clone() };
             *driver = Arc::new(CsiDriver { client, info, capabilities: old.capabilities.clone() });
         }
-        self.changed();
+        self.notify_changed();
     }
 
     pub fn changes(&self) -> watch::Receiver<u64> {
         self.changes.subscribe()
     }
 
-    pub(crate) fn changed(&self) {
+    pub(crate) fn notify_changed(&self) {
         self.changes.send_modify(|count| *count += 1);
     }
 }

@@ -19,7 +19,7 @@ const RETRY_MAX: Duration = Duration::from_secs(60);
 pub async fn connect(settings: &Settings) -> anyhow::Result<Option<kube::Client>> {
     let Some(kubeconfig_path) = &settings.kubeconfig else { return Ok(None) };
     let (rotates, renewed) = (settings.config.rotate_certificates, Role::Client.file(settings));
-    let known = Role::Client.facts(settings).filter(|facts| rotates && !facts.expired(Timestamp::now()));
+    let known = Role::Client.certificate_info(settings).filter(|facts| rotates && !facts.expired(Timestamp::now()));
     let is_usable = CurrentContext::read(kubeconfig_path).is_ok_and(|own| own.is_valid() || known.is_some());
     let bootstrap = settings.bootstrap_kubeconfig.as_ref().filter(|path| !is_usable && path.exists());
     if !rotates {
@@ -30,13 +30,15 @@ pub async fn connect(settings: &Settings) -> anyhow::Result<Option<kube::Client>
         return client::connect(kubeconfig_path, "kubelet").map(Some);
     }
     let own = CurrentContext::read(bootstrap.unwrap_or(kubeconfig_path))?;
-    if bootstrap.is_some() || (own.facts().is_none() && known.is_none()) {
+    if bootstrap.is_some() || (own.certificate_info().is_none() && known.is_none()) {
         // The first certificate is requested later by the rotation task, because the API server may be reachable only
         // through a static pod.
         let _ = std::fs::remove_file(&renewed);
         write_private(&rotation_kubeconfig(settings), &own.with_user(&own.user))?;
     } else {
-        if own.facts().map(|facts| facts.not_before) > Role::Client.facts(settings).map(|facts| facts.not_before) {
+        if own.certificate_info().map(|facts| facts.not_before)
+            > Role::Client.certificate_info(settings).map(|facts| facts.not_before)
+        {
             Role::Client.store(settings, &own.pem)?;
         }
         write_private(&rotation_kubeconfig(settings), &own.with_certificate(&renewed))?;
@@ -113,12 +115,12 @@ impl CurrentContext {
         Ok(Self { cluster, user, pem: parts.join("\n") })
     }
 
-    fn facts(&self) -> Option<pki::Facts> {
+    fn certificate_info(&self) -> Option<pki::CertificateInfo> {
         pki::inspect::facts(&self.pem).ok()
     }
 
     fn is_valid(&self) -> bool {
-        self.facts().is_none_or(|facts| !facts.expired(Timestamp::now()))
+        self.certificate_info().is_none_or(|facts| !facts.expired(Timestamp::now()))
     }
 
     fn with_certificate(&self, file: &Path) -> String {

@@ -62,27 +62,27 @@ impl Role {
         if self == Self::Server { settings.config.server_tls_bootstrap } else { settings.config.rotate_certificates }
     }
 
-    pub(crate) fn facts(self, settings: &Settings) -> Option<pki::Facts> {
-        file_facts(&self.file(settings))
+    pub(crate) fn certificate_info(self, settings: &Settings) -> Option<pki::CertificateInfo> {
+        certificate_file_info(&self.file(settings))
     }
 
     /// When the certificate in use expires, whether the kubelet or another program renews it. `None` for a self-signed
     /// serving certificate that the kubelet made, and for a kubeconfig without a certificate.
     pub fn expiry(self, settings: &Settings) -> Option<Timestamp> {
         let facts = match self {
-            _ if self.is_rotated(settings) => self.facts(settings),
-            Self::Server => file_facts(settings.config.tls_cert_file.as_ref()?),
-            Self::Client => kubeconfig_facts(settings.kubeconfig.as_ref()?),
+            _ if self.is_rotated(settings) => self.certificate_info(settings),
+            Self::Server => certificate_file_info(settings.config.tls_cert_file.as_ref()?),
+            Self::Client => kubeconfig_certificate_info(settings.kubeconfig.as_ref()?),
         };
         Some(facts?.not_after)
     }
 }
 
-fn file_facts(path: &Path) -> Option<pki::Facts> {
+fn certificate_file_info(path: &Path) -> Option<pki::CertificateInfo> {
     pki::inspect::facts(&std::fs::read_to_string(path).ok()?).ok()
 }
 
-fn kubeconfig_facts(path: &Path) -> Option<pki::Facts> {
+fn kubeconfig_certificate_info(path: &Path) -> Option<pki::CertificateInfo> {
     pki::inspect::facts_of(client::kubeconfig::read(path).ok()?.identity?.cert.first()?).ok()
 }
 
@@ -101,14 +101,14 @@ pub async fn run(deps: Arc<dyn CertificateDeps>, client: kube::Client, role: Rol
     // The serving certificate waits for the client certificate, or it would be requested with the bootstrap identity.
     while role == Role::Server
         && Role::Client.is_rotated(deps.settings())
-        && Role::Client.facts(deps.settings()).is_none()
+        && Role::Client.certificate_info(deps.settings()).is_none()
     {
         tokio::time::sleep(RETRY_FIRST).await;
     }
     let mut retry = RETRY_FIRST;
     loop {
         let pem = std::fs::read_to_string(role.file(deps.settings())).unwrap_or_default();
-        let names = if role == Role::Server { names(&*deps) } else { BTreeSet::new() };
+        let names = if role == Role::Server { subject_alt_names(&*deps) } else { BTreeSet::new() };
         if !needs_renewal(&pem, &user(deps.settings()), &names, Timestamp::now()) {
             retry = RETRY_FIRST;
             tokio::time::sleep(CHECK_INTERVAL).await;
@@ -137,7 +137,7 @@ fn user(settings: &Settings) -> String {
     format!("system:node:{}", settings.node_name)
 }
 
-fn names(deps: &dyn CertificateDeps) -> BTreeSet<String> {
+fn subject_alt_names(deps: &dyn CertificateDeps) -> BTreeSet<String> {
     let node = deps.node().get().filter(|_| deps.settings().has_cloud);
     let cloud_addresses = node.and_then(|node| node.status.as_ref()?.addresses.clone());
     let cloud_addresses = cloud_addresses.into_iter().flatten().map(|one| one.address);
@@ -161,8 +161,10 @@ pub(crate) async fn renew(
     };
     let (api, leaf) =
         (&Api::<CertificateSigningRequest>::all(client), pki::Leaf::server(&user(settings), Vec::from_iter(names)));
-    let (request, key) =
-        pki::request::make(&pki::Leaf { organization: Some("system:nodes".to_owned()), ..leaf }, Default::default())?;
+    let (request, key) = pki::request::generate_csr(
+        &pki::Leaf { organization: Some("system:nodes".to_owned()), ..leaf },
+        Default::default(),
+    )?;
     let request = k8s_openapi::ByteString(request.into_bytes());
     let spec = json!({"request": request, "signerName": signer, "usages": ["digital signature", usage]});
     let csr = serde_json::from_value(json!({"metadata": {"generateName": "csr-"}, "spec": spec}))?;
@@ -174,7 +176,7 @@ pub(crate) async fn renew(
     );
     tracing::info!("waiting for CSR approval; to approve manually, run: kubectl certificate approve {name}");
     let pem = wait_for_certificate(api, &name).await?;
-    let pair = pki::Pair { cert_pem: pem.clone(), key_pem: key.clone() };
+    let pair = pki::CertAndKey { cert_pem: pem.clone(), key_pem: key.clone() };
     ensure!(pair.is_matched(), "the certificate issued for CSR {name} is invalid or does not match the private key");
     role.store(settings, &format!("{pem}\n{key}"))
 }

@@ -50,7 +50,7 @@ pub async fn connect() -> anyhow::Result<LogindProxy<'static>> {
 }
 
 /// Delays shutdown until the returned descriptor is closed.
-pub async fn lock(logind: &LogindProxy<'_>) -> anyhow::Result<zbus::OwnedFd> {
+pub async fn take_inhibitor_lock(logind: &LogindProxy<'_>) -> anyhow::Result<zbus::OwnedFd> {
     let lock = logind.inhibit("shutdown", "kubelet", "Kubelet needs time to handle node shutdown", "delay").await;
     let lock = lock.context("failed to take an inhibitor lock from logind")?;
     // A mount helper that inherited the lock would hold up the shutdown.
@@ -73,7 +73,7 @@ async fn restore_selinux_label() {
 }
 
 /// Raises `InhibitDelayMaxSec` if it is less than `seconds`.
-pub async fn raise_delay(logind: &LogindProxy<'_>, seconds: u64) -> anyhow::Result<()> {
+pub async fn raise_inhibit_delay(logind: &LogindProxy<'_>, seconds: u64) -> anyhow::Result<()> {
     if delay_seconds(logind).await? >= seconds {
         return Ok(());
     }

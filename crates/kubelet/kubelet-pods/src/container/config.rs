@@ -46,7 +46,7 @@ fn security_context(settings: &Settings, request: &ContainerRequest<'_>) -> cri:
     let ContainerRequest { pod, container, image, target_id, .. } = request;
     let mut context =
         security::container(pod, container, image, &settings.root_dir, settings.config.seccomp_default, *target_id);
-    context.supplemental_groups.extend(pvc::groups(&settings.pod_dir(spec::uid(pod))));
+    context.supplemental_groups.extend(pvc::supplemental_groups(&settings.pod_dir(spec::uid(pod))));
     context
 }
 
@@ -57,7 +57,7 @@ pub(crate) async fn build(deps: &dyn ContainerDeps, request: &ContainerRequest<'
     // Admission does not see ephemeral containers that are added later, nor pods that another kubelet started.
     podsync::gated_fields::check_supported(pod, Some(&container.name)).map_err(|reason| reason.message)?;
     let environment = interruptible(environment(deps, request)).await??;
-    let expand = |words| podsync::expand::expand_all(words, |name| environment.text(name));
+    let expand = |words| podsync::expand::expand_all(words, |name| environment.get_string(name));
     let (command, args) = (expand(&container.command)?, expand(&container.args)?);
     let mounts = mounts(deps.settings(), request, &environment).await?;
     let mut huge = resources::huge_page_limits(pod, container, &deps.machine().capacity);
@@ -182,7 +182,7 @@ async fn mounts(
         })?;
         let sub = match (&mount.sub_path, &mount.sub_path_expr) {
             (Some(path), _) if !path.is_empty() => Some(path.clone()),
-            (_, Some(template)) if !template.is_empty() => Some(environment.expand_fully(template)?),
+            (_, Some(template)) if !template.is_empty() => Some(environment.expand_or_fail(template)?),
             _ => None,
         };
         let sub_path_error = |e: std::io::Error| {
@@ -191,7 +191,7 @@ async fn mounts(
         };
         sub.as_deref().map(sub_path::check_relative).transpose().map_err(sub_path_error)?;
         if let image @ Some(_) = image::runtime_image(&pod_dir, &mount.name) {
-            let (container_path, image_sub_path) = (absolute(&mount.mount_path), sub.unwrap_or_default());
+            let (container_path, image_sub_path) = (absolute_path(&mount.mount_path), sub.unwrap_or_default());
             mounts.push(Mount { container_path, image, image_sub_path, readonly: true, ..Mount::default() });
             continue;
         }
@@ -203,7 +203,7 @@ async fn mounts(
             None => volume.to_owned(),
         };
         mounts.push(Mount {
-            container_path: absolute(&mount.mount_path),
+            container_path: absolute_path(&mount.mount_path),
             host_path: host.to_string_lossy().into_owned(),
             readonly: mount.read_only == Some(true) || request.volumes.is_read_only(&mount.name),
             selinux_relabel: volume_manager::needs_relabel(request.pod, &pod_dir, request.volumes, &mount.name),
@@ -220,11 +220,11 @@ async fn mounts(
     Ok(mounts)
 }
 
-fn absolute(path: &str) -> String {
+fn absolute_path(path: &str) -> String {
     if path.starts_with('/') { path.to_owned() } else { format!("/{path}") }
 }
 
-fn bind(host: &Path, container: &str) -> Mount {
+fn bind_mount(host: &Path, container: &str) -> Mount {
     let host_path = host.to_string_lossy().into_owned();
     Mount { container_path: container.to_owned(), host_path, selinux_relabel: true, ..Mount::default() }
 }
@@ -237,7 +237,7 @@ fn hosts_mount(settings: &Settings, request: &ContainerRequest<'_>, mounts: &[Mo
     let host = daemon::text::read_lossy("/etc/hosts").unwrap_or_default();
     let text = hosts::render(request.pod, request.pod_ips, &settings.config.cluster_domain, &host);
     hosts::write(&path, &text).map_err(|e| format!("failed to write hosts file {}: {e}", path.display()))?;
-    Ok(Some(bind(&path, "/etc/hosts")))
+    Ok(Some(bind_mount(&path, "/etc/hosts")))
 }
 
 /// Returns the host path of a container instance's termination message file.
@@ -256,5 +256,5 @@ fn termination_mount(settings: &Settings, request: &ContainerRequest<'_>) -> Res
         .and_then(|()| std::fs::set_permissions(&file, std::fs::Permissions::from_mode(0o666)));
     created.map_err(|e| format!("failed to create termination log {}: {e}", file.display()))?;
     let path = request.container.termination_message_path.as_deref().unwrap_or(DEFAULT_TERMINATION_PATH);
-    Ok(bind(&file, path))
+    Ok(bind_mount(&file, path))
 }

@@ -29,19 +29,19 @@ impl Environment {
         }
     }
 
-    pub fn text(&self, name: &str) -> Option<String> {
+    pub fn get_string(&self, name: &str) -> Option<String> {
         self.values.get(name).map(|value| String::from_utf8_lossy(value).into_owned())
     }
 
     pub fn expand(&self, text: &str) -> String {
-        expand(text, |name| self.text(name))
+        expand(text, |name| self.get_string(name))
     }
 
     /// Like [`Environment::expand`], but fails on a missing or empty variable, because the result is used as a path.
-    pub(crate) fn expand_fully(&self, text: &str) -> Result<String, String> {
+    pub(crate) fn expand_or_fail(&self, text: &str) -> Result<String, String> {
         let missing = RefCell::new(BTreeSet::new());
         let expanded = expand(text, |name| {
-            let value = self.text(name).filter(|value| !value.is_empty());
+            let value = self.get_string(name).filter(|value| !value.is_empty());
             if value.is_none() {
                 missing.borrow_mut().insert(name.to_owned());
             }
@@ -52,7 +52,7 @@ impl Environment {
     }
 
     /// Rejects values with a NUL byte. The runtime would too, but its error would expose the value in an event.
-    fn check(&self) -> Result<(), String> {
+    fn reject_nul_bytes(&self) -> Result<(), String> {
         let with_nul = self.values.iter().find(|(_, value)| value.contains(&0));
         with_nul.map_or(Ok(()), |(name, _)| Err(format!("environment variable {name}: its value contains a NUL byte")))
     }
@@ -80,7 +80,7 @@ pub(crate) async fn build(
     env.values.iter().for_each(|(name, value)| known.set(name, value.clone()));
     for var in container.env.iter().flatten() {
         let value = match var.value_from.as_ref().and_then(|source| source.file_key_ref.as_ref()) {
-            Some(file) => env_file::value(file, volumes).await?,
+            Some(file) => env_file::read_key_value(file, volumes).await?,
             None => value_of(pod, container, var, objects, downward, &known).await?,
         };
         if let Some(value) = value {
@@ -94,7 +94,7 @@ pub(crate) async fn build(
             env.set(&name, value);
         }
     }
-    env.check().map(|()| env)
+    env.reject_nul_bytes().map(|()| env)
 }
 
 async fn env_from(
@@ -146,10 +146,10 @@ async fn value_of(
     };
     let namespace = podsync::pod::namespace(pod);
     if let Some(selector) = &source.field_ref {
-        return downward_api::field(pod, &selector.field_path, downward).map(|value| Some(value.into()));
+        return downward_api::field_value(pod, &selector.field_path, downward).map(|value| Some(value.into()));
     }
     if let Some(selector) = &source.resource_field_ref {
-        return downward_api::resource(pod, &container.name, selector, downward).map(|value| Some(value.into()));
+        return downward_api::resource_value(pod, &container.name, selector, downward).map(|value| Some(value.into()));
     }
     let missing = |kind: &str, name: &str, key: &str, object_exists: bool| match object_exists {
         true => format!("couldn't find key {key} in {kind} {namespace}/{name}"),
@@ -182,7 +182,7 @@ mod tests {
     fn a_value_with_a_nul_byte_is_refused_without_quoting_it() {
         let mut env = Environment::default();
         env.set("KEY", "sesame\0");
-        assert_eq!(env.check(), Err("environment variable KEY: its value contains a NUL byte".into()));
+        assert_eq!(env.reject_nul_bytes(), Err("environment variable KEY: its value contains a NUL byte".into()));
     }
 
     #[test]
@@ -191,7 +191,11 @@ mod tests {
         env.set("A", "1");
         env.set("EMPTY", "");
         let check = |text: &str, expected: Result<&str, &str>| {
-            assert_eq!(env.expand_fully(text).as_ref().map(String::as_str).map_err(String::as_str), expected, "{text}");
+            assert_eq!(
+                env.expand_or_fail(text).as_ref().map(String::as_str).map_err(String::as_str),
+                expected,
+                "{text}"
+            );
         };
         check("x/$(A)", Ok("x/1"));
         check("$$(B)", Ok("$(B)"));

@@ -10,7 +10,7 @@ use kubelet_volumes::volume::Volumes;
 const MAX_BYTES: u64 = 1 << 20;
 
 /// Returns the key's value, or `None` if it is optional and missing or empty.
-pub async fn value(wanted: &FileKeySelector, volumes: &Volumes) -> Result<Option<Vec<u8>>, String> {
+pub async fn read_key_value(wanted: &FileKeySelector, volumes: &Volumes) -> Result<Option<Vec<u8>>, String> {
     let FileKeySelector { key, path, volume_name, optional } = wanted;
     let volume = volumes.path(volume_name).ok_or_else(|| format!("cannot find the volume {volume_name:?}"))?;
     let (volume, sub) = (volume.to_owned(), path.clone());
@@ -20,7 +20,9 @@ pub async fn value(wanted: &FileKeySelector, volumes: &Volumes) -> Result<Option
         read => read.map_err(|error| format!("failed to read env file {path:?}: {error}"))?,
     };
     let text = String::from_utf8_lossy(&text);
-    match find(&text, key).map_err(|why| format!("couldn't parse env file {path:?}: {why}"))?.filter(|v| !v.is_empty())
+    match find_key(&text, key)
+        .map_err(|why| format!("couldn't parse env file {path:?}: {why}"))?
+        .filter(|v| !v.is_empty())
     {
         None if *optional != Some(true) => Err(format!("environment variable key {key:?} not found in file {path:?}")),
         found => Ok(found.map(Into::into)),
@@ -29,7 +31,7 @@ pub async fn value(wanted: &FileKeySelector, volumes: &Volumes) -> Result<Option
 
 /// Finds a key. A value can span lines and be followed by a comment. Errors do not quote the file, which may hold
 /// secrets.
-fn find<'a>(mut text: &'a str, key: &str) -> Result<Option<&'a str>, &'static str> {
+fn find_key<'a>(mut text: &'a str, key: &str) -> Result<Option<&'a str>, &'static str> {
     let line_end = |text: &'a str| text.split_once('\n').unwrap_or((text, ""));
     loop {
         text = text.trim_start();
@@ -63,14 +65,14 @@ fn find<'a>(mut text: &'a str, key: &str) -> Result<Option<&'a str>, &'static st
 
 #[cfg(test)]
 mod tests {
-    use super::find;
+    use super::find_key;
 
     #[test]
     fn values_are_in_single_quotes() {
-        assert_eq!(find("# A='0'\n\n B='x\nA=1' # two\nC=\nA='$y \"z\"'", "A"), Ok(Some("$y \"z\"")));
-        assert_eq!((find("B='1'\n", "A"), find("A= '1'", "A")), (Ok(None), Ok(Some(""))));
+        assert_eq!(find_key("# A='0'\n\n B='x\nA=1' # two\nC=\nA='$y \"z\"'", "A"), Ok(Some("$y \"z\"")));
+        assert_eq!((find_key("B='1'\n", "A"), find_key("A= '1'", "A")), (Ok(None), Ok(Some(""))));
         for wrong in ["A=1", "A='1", "A ='1'", "A='1' 2", "A"] {
-            assert!(find(wrong, "A").is_err(), "{wrong}");
+            assert!(find_key(wrong, "A").is_err(), "{wrong}");
         }
     }
 }

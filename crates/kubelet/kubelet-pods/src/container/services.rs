@@ -7,7 +7,7 @@ use kubelet_common::accessors;
 
 use crate::probes::http::authority;
 
-fn prefix(name: &str) -> String {
+fn variable_prefix(name: &str) -> String {
     name.to_uppercase().replace('-', "_")
 }
 
@@ -40,7 +40,7 @@ pub(crate) fn variables<'a>(
 }
 
 fn add_service(service: &Service, name: &str, ip: &str, env: &mut BTreeMap<String, String>) {
-    let prefix = prefix(name);
+    let prefix = variable_prefix(name);
     let ports = service.spec.as_ref().and_then(|s| s.ports.as_deref()).unwrap_or_default();
     env.insert(format!("{prefix}_SERVICE_HOST"), ip.to_owned());
     for (index, port) in ports.iter().enumerate() {
@@ -48,7 +48,7 @@ fn add_service(service: &Service, name: &str, ip: &str, env: &mut BTreeMap<Strin
             env.insert(format!("{prefix}_SERVICE_PORT"), port.port.to_string());
         }
         if let Some(port_name) = port.name.as_deref().filter(|n| !n.is_empty()) {
-            env.insert(format!("{prefix}_SERVICE_PORT_{}", self::prefix(port_name)), port.port.to_string());
+            env.insert(format!("{prefix}_SERVICE_PORT_{}", self::variable_prefix(port_name)), port.port.to_string());
         }
         let protocol = port.protocol.as_deref().unwrap_or("TCP");
         let url = format!("{}://{}", protocol.to_lowercase(), authority(ip, port.port));

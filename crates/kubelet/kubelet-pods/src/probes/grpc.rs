@@ -7,7 +7,7 @@ use tonic_health::pb::HealthCheckRequest;
 use tonic_health::pb::health_check_response::ServingStatus;
 use tonic_health::pb::health_client::HealthClient;
 
-use super::http::{authority, probe_agent};
+use super::http::{authority, probe_user_agent};
 
 pub async fn check(host: &str, port: i32, service: &str, timeout: Duration) -> Result<(), String> {
     let address = authority(host, port);
@@ -15,7 +15,7 @@ pub async fn check(host: &str, port: i32, service: &str, timeout: Duration) -> R
         || format!("timeout: failed to connect service {address:?} within {}", podsync::duration::go(timeout));
     let call = async {
         let endpoint = Endpoint::from_shared(format!("http://{address}"));
-        let endpoint = endpoint.and_then(|to| to.user_agent(probe_agent())).map_err(|e| e.to_string())?;
+        let endpoint = endpoint.and_then(|to| to.user_agent(probe_user_agent())).map_err(|e| e.to_string())?;
         let mut client = HealthClient::new(endpoint.connect().await.map_err(|_| timed_out())?);
         // Unlike upstream, the request carries no deadline. The timeout applies only in the kubelet.
         client.check(HealthCheckRequest { service: service.to_owned() }).await.map_err(rpc_error_message)

@@ -25,12 +25,12 @@ const PATH_ESCAPES: &percent_encoding::AsciiSet =
     &percent_encoding::CONTROLS.add(b' ').add(b'"').add(b'<').add(b'>').add(b'`');
 
 /// Returns the user agent of probes in the emulated version.
-pub(crate) fn probe_agent() -> String {
+pub(crate) fn probe_user_agent() -> String {
     format!("kube-probe/{}", daemon::emulation::reported())
 }
 
 /// Returns the user agent of lifecycle hooks in the emulated version.
-pub(crate) fn hook_agent() -> String {
+pub(crate) fn hook_user_agent() -> String {
     format!("kube-lifecycle/{}", daemon::emulation::reported())
 }
 
@@ -118,7 +118,7 @@ impl Target {
     }
 
     /// Resolves a `Location` header relative to this target.
-    fn follow(&self, location: &str) -> Result<Target, String> {
+    fn resolve_location(&self, location: &str) -> Result<Target, String> {
         let failed = |why: &dyn fmt::Display| format!("failed to parse Location header {location:?}: {why}");
         let base = Url::parse(&self.to_string()).map_err(|e| failed(&e))?;
         let url = base.join(location).map_err(|e| failed(&e))?;
@@ -142,7 +142,7 @@ fn redirect(first: &Target, at: &Target, status: u16, location: Option<&str>) ->
     let Some(location) = location.filter(|l| !l.is_empty() && matches!(status, 301 | 302 | 303 | 307 | 308)) else {
         return Ok(None);
     };
-    Ok(Some(at.follow(location)?).filter(|next| next.host.eq_ignore_ascii_case(&first.host)))
+    Ok(Some(at.resolve_location(location)?).filter(|next| next.host.eq_ignore_ascii_case(&first.host)))
 }
 
 /// The parameters of a request other than its target.
@@ -336,6 +336,6 @@ pub(crate) mod tests {
         let endless = ask(false, &[ON]).await.expect_err("no end");
         assert!(endless.contains("stopped after 10 redirects"), "{endless}");
         let plain = ask(true, &[OK]).await.expect_err("not encrypted");
-        assert!(plain.contains(tls::PLAIN_HTTP), "{plain}");
+        assert!(plain.contains(tls::PLAIN_HTTP_ERROR), "{plain}");
     }
 }

@@ -185,7 +185,7 @@ impl ProbeTask {
         let ip = ips.unwrap_or_default();
         if let Some(action) = &self.probe.http_get {
             let target = http::Target::of(&self.container, action, &ip)?;
-            let options = http::RequestOptions { action, user_agent: &http::probe_agent(), timeout };
+            let options = http::RequestOptions { action, user_agent: &http::probe_user_agent(), timeout };
             return Ok(http_result(http::get(&target, &options).await));
         }
         let failed = |result: Result<(), String>| result.map_or_else(ProbeResult::Failure, |()| ProbeResult::Success);

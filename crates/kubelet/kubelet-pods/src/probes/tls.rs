@@ -7,7 +7,7 @@ use rustls_pki_types::ServerName;
 use tokio::net::TcpStream;
 
 /// Part of the error message when an HTTPS request gets a plain HTTP response.
-pub(crate) const PLAIN_HTTP: &str = "server gave HTTP response to HTTPS client";
+pub(crate) const PLAIN_HTTP_ERROR: &str = "server gave HTTP response to HTTPS client";
 
 pub async fn connect(stream: TcpStream, host: &str) -> Result<tokio_rustls::client::TlsStream<TcpStream>, String> {
     let config = rustls::ClientConfig::builder_with_provider(daemon::tls::provider())
@@ -25,7 +25,7 @@ fn handshake_error_message(error: &std::io::Error) -> String {
     let cause = error.get_ref().and_then(|cause| cause.downcast_ref::<rustls::Error>());
     match cause {
         // The first byte of the response is not a TLS record type.
-        Some(rustls::Error::InvalidMessage(InvalidMessage::InvalidContentType)) => format!("http: {PLAIN_HTTP}"),
+        Some(rustls::Error::InvalidMessage(InvalidMessage::InvalidContentType)) => format!("http: {PLAIN_HTTP_ERROR}"),
         _ => error.to_string(),
     }
 }

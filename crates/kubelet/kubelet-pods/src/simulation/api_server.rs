@@ -9,15 +9,15 @@ use serde_json::{Value, json};
 
 use super::faults::Fault;
 use super::invariants::{self, condition, phase, statuses};
-use super::world::{Shared, World};
+use super::world::{SharedWorld, World};
 use crate::clock;
 
-pub fn client(world: Shared) -> kube::Client {
+pub fn client(world: SharedWorld) -> kube::Client {
     let service = tower::service_fn(move |request| serve(world.clone(), request));
     kube::Client::new(service, "ns")
 }
 
-async fn serve(world: Shared, request: Request<Body>) -> Result<Response<Body>, Infallible> {
+async fn serve(world: SharedWorld, request: Request<Body>) -> Result<Response<Body>, Infallible> {
     let (head, body) = request.into_parts();
     let body = body.collect_bytes().await.expect("a body");
     let uid =
@@ -53,13 +53,13 @@ fn handle(world: &mut World, method: &Method, uid: &str, body: &[u8]) -> Result<
     }
     if method == Method::DELETE {
         world.log(&format!("delete {uid}"));
-        world.check(uid, invariants::may_delete(world, &old));
+        world.record_violation(uid, invariants::check_deletion_allowed(world, &old));
         world.remove_pod(uid);
         return Ok(Pod::clone(&old));
     }
     let new = patched(&old, body);
     world.log(&format!("status {uid} {}", summary(&new)));
-    world.check(uid, invariants::may_report(world, &old, &new));
+    world.record_violation(uid, invariants::check_status_update(world, &old, &new));
     world.faults.extend(condition(&new, "PodResizePending").map(|pending| match pending.reason.as_deref() {
         Some("Deferred") => Fault::DeferredResize,
         _ => Fault::InfeasibleResize,

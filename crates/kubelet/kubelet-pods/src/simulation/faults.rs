@@ -39,7 +39,7 @@ fn pick<T: Copy>(choices: &[T], rng: &mut StdRng) -> T {
 }
 
 /// Returns the time until the next fault. Half are short enough to interrupt the reaction to the last fault.
-pub fn pause(rng: &mut StdRng) -> Duration {
+pub fn random_pause(rng: &mut StdRng) -> Duration {
     let limit = pick(&[300, 8000], rng);
     Duration::from_millis(rng.random_range(1..limit))
 }

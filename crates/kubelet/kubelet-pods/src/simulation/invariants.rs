@@ -26,12 +26,12 @@ pub fn statuses(pod: &Pod) -> impl Iterator<Item = &ContainerStatus> {
 }
 
 /// The instances of a container that were ever started, oldest first.
-fn runs<'a>(world: &'a World, uid: &str, name: &str) -> Vec<&'a Instance> {
+fn started_instances<'a>(world: &'a World, uid: &str, name: &str) -> Vec<&'a Instance> {
     let current = world.instances.iter().filter(|it| !(world.reuses_uids && it.is_removed));
     current.filter(|it| it.uid == uid && it.name == name && it.status.started_at > 0).collect()
 }
 
-fn is_main(name: &str) -> bool {
+fn is_regular_container(name: &str) -> bool {
     name != INIT && name != SIDECAR
 }
 
@@ -57,12 +57,12 @@ fn awaits_post_start(pod: &Pod, instance: &Instance) -> bool {
     instance.is_running() && hooks(pod, instance).post_start.is_some() && !instance.hooks.contains(&POST_START)
 }
 
-pub fn may_run_hook(instance: &Instance, hook: &str) -> Result<()> {
+pub fn check_hook_allowed(instance: &Instance, hook: &str) -> Result<()> {
     ensure!(!instance.hooks.contains(&hook), "{hook} ran again after it had succeeded");
     Ok(())
 }
 
-pub fn may_run_sandbox(world: &World, uid: &str) -> Result<()> {
+pub fn check_sandbox_allowed(world: &World, uid: &str) -> Result<()> {
     ensure!(!world.expects_idle, "an idle kubelet created a sandbox");
     ensure!(world.ready_sandbox(uid).is_none(), "the pod has two ready sandboxes");
     ensure!(world.running(uid).next().is_none(), "containers still run in the previous sandbox");
@@ -71,14 +71,14 @@ pub fn may_run_sandbox(world: &World, uid: &str) -> Result<()> {
     Ok(())
 }
 
-pub fn may_assign(world: &World, resources: &LinuxContainerResources) -> Result<()> {
+pub fn check_resources_allowed(world: &World, resources: &LinuxContainerResources) -> Result<()> {
     ensure!(!world.expects_idle, "an idle kubelet created or resized a container");
     ensure!(enforced(resources).0 <= NODE_MILLI_CPU, "an infeasible resize was applied");
     Ok(())
 }
 
-pub fn may_start(world: &World, new: &Instance) -> Result<()> {
-    let earlier = runs(world, &new.uid, &new.name);
+pub fn check_start_allowed(world: &World, new: &Instance) -> Result<()> {
+    let earlier = started_instances(world, &new.uid, &new.name);
     ensure!(!earlier.iter().any(|it| it.is_running()), "the container runs twice at once");
     ensure!(earlier.iter().all(|it| attempt(it) < attempt(new)), "a restart count was reused");
     let Some(pod) = world.pods.get(&new.uid) else { return Ok(()) };
@@ -87,9 +87,9 @@ pub fn may_start(world: &World, new: &Instance) -> Result<()> {
         let is_done = |it: &&Instance| {
             it.sandbox == new.sandbox && ((it.name == SIDECAR && !awaits_post_start(pod, it)) || it.has_succeeded())
         };
-        ensure!(runs(world, &new.uid, &init.name).iter().any(is_done), "started before {}", init.name);
+        ensure!(started_instances(world, &new.uid, &init.name).iter().any(is_done), "started before {}", init.name);
     }
-    if let Some(last) = earlier.last().filter(|_| is_main(&new.name)) {
+    if let Some(last) = earlier.last().filter(|_| is_regular_container(&new.name)) {
         let policy = spec::restart_policy(pod);
         ensure!(policy != RestartPolicy::Never, "restarted despite restartPolicy Never");
         let has_completed = last.has_succeeded() && !last.was_signalled && !may_be_replaced(world, pod, last);
@@ -112,10 +112,10 @@ fn may_be_replaced(world: &World, pod: &Pod, instance: &Instance) -> bool {
 
 pub fn is_stopped_only_to_resize(world: &World, instance: &Instance) -> bool {
     let stays = world.pods.get(&instance.uid).is_some_and(|pod| pod.metadata.deletion_timestamp.is_none());
-    stays && is_main(&instance.name) && !is_broken(world, instance)
+    stays && is_regular_container(&instance.name) && !is_broken(world, instance)
 }
 
-pub fn may_stop(world: &World, instance: &Instance, grace_seconds: i64) -> Result<()> {
+pub fn check_stop_allowed(world: &World, instance: &Instance, grace_seconds: i64) -> Result<()> {
     ensure!(!world.expects_idle, "an idle kubelet stopped a container");
     let Some(pod) = world.pods.get(&instance.uid) else { return Ok(()) };
     let is_sidecar = instance.name == SIDECAR;
@@ -138,12 +138,12 @@ pub fn may_stop(world: &World, instance: &Instance, grace_seconds: i64) -> Resul
 }
 
 /// Removing a container or stopping its sandbox kills it at once.
-pub fn may_discard(instance: &Instance) -> Result<()> {
+pub fn check_removal_allowed(instance: &Instance) -> Result<()> {
     ensure!(!instance.is_running(), "{} was killed without a grace period", instance.status.id);
     Ok(())
 }
 
-pub fn may_report(world: &World, old: &Pod, new: &Pod) -> Result<()> {
+pub fn check_status_update(world: &World, old: &Pod, new: &Pod) -> Result<()> {
     let (uid, mut errors) = (spec::uid(new), api::field::ErrorList::default());
     registry::validation::pod_update::status_update(new, old, &mut errors);
     ensure!(errors.is_empty(), "the API server would reject the status: {errors}");
@@ -156,7 +156,8 @@ pub fn may_report(world: &World, old: &Pod, new: &Pod) -> Result<()> {
     }
     let mut pairs = statuses(old).zip(statuses(new));
     ensure!(pairs.all(|(old, new)| old.restart_count <= new.restart_count), "a restart count decreased");
-    let has_succeeded = |main: &Container| runs(world, uid, &main.name).last().is_some_and(|it| it.has_succeeded());
+    let has_succeeded =
+        |main: &Container| started_instances(world, uid, &main.name).last().is_some_and(|it| it.has_succeeded());
     ensure!(phase(new) != "Succeeded" || spec::containers(new).iter().all(has_succeeded), "reported a false success");
     let is_rejected = statuses(new).next().is_none() && world.instances.iter().all(|it| it.uid != uid);
     let is_evictable =
@@ -168,23 +169,23 @@ pub fn may_report(world: &World, old: &Pod, new: &Pod) -> Result<()> {
     Ok(())
 }
 
-pub fn may_delete(world: &World, pod: &Pod) -> Result<()> {
+pub fn check_deletion_allowed(world: &World, pod: &Pod) -> Result<()> {
     ensure!(pod.metadata.deletion_timestamp.is_some(), "deleted without a request");
     ensure!(has_ended(pod), "deleted in phase {}", phase(pod));
-    is_stopped(world, spec::uid(pod))
+    check_pod_stopped(world, spec::uid(pod))
 }
 
-fn is_stopped(world: &World, uid: &str) -> Result<()> {
+fn check_pod_stopped(world: &World, uid: &str) -> Result<()> {
     ensure!(world.running(uid).next().is_none() && world.ready_sandbox(uid).is_none(), "the pod still runs");
     Ok(())
 }
 
 /// Checks that spec, runtime and status agree once faults have stopped.
-pub fn converged(world: &mut World) {
+pub fn check_converged(world: &mut World) {
     for (uid, pod) in world.pods.clone() {
-        world.check(&uid, pod_converged(world, &pod));
+        world.record_violation(&uid, pod_converged(world, &pod));
     }
-    world.check("node", node_converged(world));
+    world.record_violation("node", node_converged(world));
 }
 
 fn node_converged(world: &World) -> Result<()> {
@@ -197,10 +198,10 @@ fn node_converged(world: &World) -> Result<()> {
 fn pod_converged(world: &World, pod: &Pod) -> Result<()> {
     ensure!(pod.metadata.deletion_timestamp.is_none(), "the deletion never completed");
     if has_ended(pod) {
-        return is_stopped(world, spec::uid(pod));
+        return check_pod_stopped(world, spec::uid(pod));
     }
     ensure!(phase(pod) == "Running", "stuck in phase {}", phase(pod));
-    ensure!(world.running(spec::uid(pod)).any(|it| is_main(&it.name)), "Running without a container");
+    ensure!(world.running(spec::uid(pod)).any(|it| is_regular_container(&it.name)), "Running without a container");
     ensure!(condition(pod, "PodResizeInProgress").is_none(), "a resize never completed");
     if condition(pod, "PodResizePending").is_some() {
         let others = world.pods.values().filter(|other| spec::uid(other) != spec::uid(pod) && !has_ended(other));
@@ -216,14 +217,14 @@ fn pod_converged(world: &World, pod: &Pod) -> Result<()> {
 }
 
 fn container_converged(world: &World, pod: &Pod, container: &Container) -> Result<()> {
-    let last = runs(world, spec::uid(pod), &container.name).pop().context("never started")?;
+    let last = started_instances(world, spec::uid(pod), &container.name).pop().context("never started")?;
     let status = statuses(pod).find(|status| status.name == container.name).context("no status")?;
     ensure!(status.container_id == Some(format!("simulated://{}", last.status.id)), "the status has an old ID");
     ensure!(status.restart_count.unsigned_abs() == attempt(last), "the restart count is wrong");
     ensure!(status.ready == last.is_running(), "the readiness is wrong");
     if !last.is_running() {
         let (code, ended) = (last.status.exit_code, status.state.as_ref().and_then(|it| it.terminated.as_ref()));
-        ensure!(is_main(&last.name) && !spec::restart_policy(pod).restarts(code), "never restarted");
+        ensure!(is_regular_container(&last.name) && !spec::restart_policy(pod).restarts(code), "never restarted");
         ensure!(ended.is_some_and(|ended| ended.exit_code == code), "the exit code is wrong");
         return Ok(());
     }
@@ -237,9 +238,9 @@ fn container_converged(world: &World, pod: &Pod, container: &Container) -> Resul
 }
 
 /// Checks that nothing remains after all pods have been deleted.
-pub fn cleaned_up(world: &mut World, of_kubelet: &[String]) {
+pub fn check_cleaned_up(world: &mut World, of_kubelet: &[String]) {
     let containers = world.instances.iter().filter(|it| !it.is_removed).map(|it| &it.status.id);
     let left = Vec::from_iter(world.pods.keys().chain(world.sandboxes.keys()).chain(containers).chain(of_kubelet));
     let outcome = if left.is_empty() { Ok(()) } else { Err(anyhow!("left after deletion: {left:?}")) };
-    world.check("node", outcome);
+    world.record_violation("node", outcome);
 }

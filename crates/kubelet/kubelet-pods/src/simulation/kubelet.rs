@@ -30,7 +30,7 @@ use podsync::{eviction, quantity};
 use super::api_server;
 use super::faults::Fault;
 use super::runtime::Runtime;
-use super::world::{NODE_MILLI_CPU, Shared, World};
+use super::world::{NODE_MILLI_CPU, SharedWorld, World};
 use crate::container::services::HasServices;
 use crate::manager::Pods;
 use crate::worker::WorkerDeps;
@@ -93,7 +93,7 @@ kubelet_common::provide! {
 }
 
 impl Deps {
-    fn new(world: &Shared, settings: Settings, health: &Health) -> Self {
+    fn new(world: &SharedWorld, settings: Settings, health: &Health) -> Self {
         let cri = cri::Client::fake(Arc::new(Runtime(world.clone())));
         let (events, objects) = (Events::new(None), ObjectCache::new(None));
         let capacity = [("cpu", NODE_MILLI_CPU), ("memory", MEMORY_BYTES * 1000), ("pods", 110_000)];
@@ -126,17 +126,17 @@ impl Deps {
 
 pub struct Kubelet {
     executor: tokio::runtime::Runtime,
-    world: Shared,
+    world: SharedWorld,
     settings: Settings,
     deps: Arc<dyn WorkerDeps>,
     pub pods: Arc<Pods>,
 }
 
 impl Kubelet {
-    pub fn start(world: &Shared, settings: Settings) -> Self {
+    pub fn start(world: &SharedWorld, settings: Settings) -> Self {
         detect_panics();
         world.lock().network.install(&settings.root_dir);
-        kubelet_common::blocking::simulate();
+        kubelet_common::blocking::use_simulated_threads();
         let executor = tokio::runtime::Builder::new_current_thread().enable_time().start_paused(true).build();
         let (executor, pods, health) = (executor.expect("a runtime"), Arc::<Pods>::default(), Health::new());
         let deps = {
@@ -144,20 +144,20 @@ impl Kubelet {
             Arc::new(Deps::new(world, settings.clone(), &health))
         };
         executor.spawn(pleg::run(deps.clone(), pods.clone(), health));
-        executor.spawn(inform(world.clone(), deps.clone(), pods.clone()));
+        executor.spawn(run_fake_informer(world.clone(), deps.clone(), pods.clone()));
         let kubelet = Self { executor, world: world.clone(), settings, deps, pods };
-        kubelet.enter(|| kubelet.pods.resume_removals(&kubelet.deps));
+        kubelet.run_in_runtime(|| kubelet.pods.resume_removals(&kubelet.deps));
         kubelet.apply_static(world.lock().manifests.clone());
         kubelet
     }
 
-    fn enter(&self, work: impl FnOnce()) {
+    fn run_in_runtime(&self, work: impl FnOnce()) {
         let _entered = self.executor.enter();
         work();
     }
 
     pub fn apply_static(&self, manifests: Vec<Pod>) {
-        self.enter(|| self.pods.apply_static(&self.deps, manifests));
+        self.run_in_runtime(|| self.pods.apply_static(&self.deps, manifests));
     }
 
     pub fn run_for(&self, mut duration: Duration) {
@@ -171,7 +171,7 @@ impl Kubelet {
             clock::simulated::stop_at(clock::now());
         });
         if HAS_PANICKED.take() {
-            self.world.lock().check("kubelet", Err(anyhow::anyhow!("a task panicked")));
+            self.world.lock().record_violation("kubelet", Err(anyhow::anyhow!("a task panicked")));
         }
     }
 
@@ -197,7 +197,7 @@ impl Kubelet {
     }
 
     /// Lists the workers, pod directories and log directories that exist.
-    pub fn leftovers(&self) -> Vec<String> {
+    pub fn leftover_pod_state(&self) -> Vec<String> {
         let dirs = [self.settings.pods_dir(), self.settings.config.pod_logs_dir.clone()];
         let files = dirs.into_iter().flat_map(std::fs::read_dir).flatten().flatten();
         let workers = self.pods.all().into_iter().map(|entry| format!("worker of {}", entry.uid));
@@ -206,7 +206,7 @@ impl Kubelet {
 }
 
 /// Stands in for the pod informer: lists, then delivers changes in order with a delay.
-async fn inform(world: Shared, deps: Arc<dyn WorkerDeps>, pods: Arc<Pods>) {
+async fn run_fake_informer(world: SharedWorld, deps: Arc<dyn WorkerDeps>, pods: Arc<Pods>) {
     while clock::now() < world.lock().api_down_until {
         tokio::time::sleep(TICK).await;
     }

@@ -26,14 +26,14 @@ use rand::{RngExt as _, SeedableRng as _};
 use self::faults::Fault;
 use self::kubelet::Kubelet;
 use self::network::Plugin;
-use self::world::{Shared, World};
+use self::world::{SharedWorld, World};
 
 const SEEDS: u64 = 30;
 const FAULTS_PER_SEED: usize = 25;
 /// This is longer than a relist, a grace period and the back-offs of all containers in sequence.
-const SETTLE: Duration = Duration::from_secs(180);
+const CONVERGENCE_TIME: Duration = Duration::from_secs(180);
 /// How long an idle kubelet is observed. It is long enough to include one relist.
-const IDLE: Duration = Duration::from_secs(35);
+const IDLE_CHECK_TIME: Duration = Duration::from_secs(35);
 
 /// Creates the kubelet's root directory, in memory if possible, because synced checkpoints are slow on a disk.
 fn temporary_root() -> tempfile::TempDir {
@@ -41,7 +41,7 @@ fn temporary_root() -> tempfile::TempDir {
 }
 
 /// Injects faults, lets the node converge, restarts the idle kubelet, and deletes all pods.
-fn simulate(seed: u64) -> Shared {
+fn simulate(seed: u64) -> SharedWorld {
     let root = temporary_root();
     let mut rng = StdRng::seed_from_u64(seed);
     let world = World::new(seed);
@@ -55,9 +55,9 @@ fn simulate(seed: u64) -> Shared {
     faults::create_pod(&mut world.lock(), &mut rng);
     let mut kubelet = Kubelet::start(&world, kubelet::settings(root.path()));
     for _ in 0..FAULTS_PER_SEED {
-        kubelet.run_for(faults::pause(&mut rng));
+        kubelet.run_for(faults::random_pause(&mut rng));
         if rng.random_bool(0.15) {
-            kubelet = kubelet.restart(faults::pause(&mut rng), |world| {
+            kubelet = kubelet.restart(faults::random_pause(&mut rng), |world| {
                 if rng.random_bool(0.5) {
                     faults::inject(world, &mut rng);
                 } else if rng.random_bool(0.2) {
@@ -68,19 +68,19 @@ fn simulate(seed: u64) -> Shared {
             faults::inject(&mut world.lock(), &mut rng);
         }
     }
-    kubelet.run_for(SETTLE);
-    invariants::converged(&mut world.lock());
+    kubelet.run_for(CONVERGENCE_TIME);
+    invariants::check_converged(&mut world.lock());
 
     world.lock().expects_idle = true;
     kubelet = kubelet.restart(Duration::ZERO, |_| {});
-    kubelet.run_for(IDLE);
-    invariants::converged(&mut world.lock());
+    kubelet.run_for(IDLE_CHECK_TIME);
+    invariants::check_converged(&mut world.lock());
     world.lock().expects_idle = false;
 
     let remaining = Vec::from_iter(world.lock().pods.keys().cloned());
     remaining.iter().for_each(|uid| faults::delete(&mut world.lock(), uid));
-    kubelet.run_for(IDLE);
-    invariants::cleaned_up(&mut world.lock(), &kubelet.leftovers());
+    kubelet.run_for(IDLE_CHECK_TIME);
+    invariants::check_cleaned_up(&mut world.lock(), &kubelet.leftover_pod_state());
     world
 }
 

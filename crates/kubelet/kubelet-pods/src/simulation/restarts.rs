@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 
 use super::invariants::{self, condition, phase};
 use super::kubelet::{self, Kubelet};
-use super::world::{GRACE_SECONDS, INIT, Instance, POST_START, PRE_STOP, SIDECAR, Shared, World};
+use super::world::{GRACE_SECONDS, INIT, Instance, POST_START, PRE_STOP, SIDECAR, SharedWorld, World};
 use super::{faults, temporary_root};
 use crate::clock;
 
@@ -40,7 +40,7 @@ fn pod(policy: &str, init: &[&str]) -> Pod {
 }
 
 struct Node {
-    world: Shared,
+    world: SharedWorld,
     kubelet: Kubelet,
     root: tempfile::TempDir,
 }
@@ -76,7 +76,7 @@ impl Node {
         self.change(|world| world.is_evicting = true)
     }
 
-    fn delete_stubborn(self) -> Self {
+    fn delete_ignoring_signals(self) -> Self {
         self.change(|world| world.ignores_signals = Some(true)).change(|world| faults::delete(world, UID))
     }
 
@@ -89,7 +89,7 @@ impl Node {
     }
 
     #[track_caller]
-    fn ends_as(self, expected: &str) -> Self {
+    fn assert_outcome(self, expected: &str) -> Self {
         self.check(|world| outcome(world) == expected)
     }
 }
@@ -115,11 +115,11 @@ fn newest(world: &mut World) -> &mut Instance {
 fn restart_at_every_step(prepare: impl Fn() -> Node, expected: &str) {
     let node = prepare().change(|world| world.steps.clear());
     let start = clock::now();
-    let steps = std::mem::take(&mut node.run_for(STAGE).ends_as(expected).world.lock().steps);
+    let steps = std::mem::take(&mut node.run_for(STAGE).assert_outcome(expected).world.lock().steps);
     let steps = steps.iter().map(|at| at.duration_since(start).unsigned_abs());
     for step in steps.chain((1..6).map(|seconds| SECOND * seconds)) {
         for (at, downtime) in [(step, Duration::ZERO), (step + Duration::from_millis(1), STAGE)] {
-            prepare().run_for(at).restart(downtime).run_for(STAGE).ends_as(expected);
+            prepare().run_for(at).restart(downtime).run_for(STAGE).assert_outcome(expected);
         }
     }
 }
@@ -146,7 +146,7 @@ fn a_failed_post_start_hook_stops_its_container() {
 #[test]
 fn a_deletion_runs_each_hook_once() {
     let expected = "Gone sidecar(postStart,preStop)=137 a(postStart,preStop)=137";
-    restart_at_every_step(|| running("Always", &[SIDECAR]).delete_stubborn(), expected);
+    restart_at_every_step(|| running("Always", &[SIDECAR]).delete_ignoring_signals(), expected);
 }
 
 #[test]
@@ -198,19 +198,22 @@ fn repeated_restarts_extend_neither_a_sleep_hook_nor_the_grace_period() {
     spec.termination_grace_period_seconds = Some(60);
     spec.containers[0].lifecycle =
         serde_json::from_value(json!({PRE_STOP: {"sleep": {"seconds": 25}}})).expect("hooks");
-    let mut node = Node::new(pod).run_for(STAGE).delete_stubborn();
+    let mut node = Node::new(pod).run_for(STAGE).delete_ignoring_signals();
     for is_signalled in [false, false, true, true, true] {
         node = node.run_for(SECOND * 11).check(|world| world.instances[0].was_signalled == is_signalled);
         node = node.restart(Duration::ZERO);
     }
-    node.run_for(SECOND * 4).ends_as("Running Ready a()=running").run_for(SECOND * 8).ends_as("Gone a()=137");
+    node.run_for(SECOND * 4)
+        .assert_outcome("Running Ready a()=running")
+        .run_for(SECOND * 8)
+        .assert_outcome("Gone a()=137");
 }
 
 #[test]
 fn a_terminating_pod_is_still_probed_for_readiness() {
-    let node = running("Always", &[]).delete_stubborn().run_for(SECOND).restart(Duration::ZERO);
+    let node = running("Always", &[]).delete_ignoring_signals().run_for(SECOND).restart(Duration::ZERO);
     let node = node.change(|world| newest(world).is_unhealthy = true);
-    node.run_for(SECOND * 3).ends_as("Running a(postStart,preStop)=running");
+    node.run_for(SECOND * 3).assert_outcome("Running a(postStart,preStop)=running");
 }
 
 #[test]
@@ -218,7 +221,7 @@ fn probe_results_that_the_api_server_missed_are_kept() {
     let node =
         Node::new(pod("Always", &[])).run_for(SECOND).change(|world| world.api_down_until = clock::now() + STAGE);
     let node = node.run_for(STAGE / 2).restart(STAGE);
-    node.run_for(SECOND / 2).ends_as("Running Ready a(postStart)=running");
+    node.run_for(SECOND / 2).assert_outcome("Running Ready a(postStart)=running");
 }
 
 #[test]
@@ -226,14 +229,14 @@ fn a_pod_that_finished_before_its_deadline_succeeds_after_an_outage() {
     let mut pod = pod("Never", &[]);
     pod.spec.as_mut().expect("a spec").active_deadline_seconds = Some(30);
     let node = Node::new(pod).run_for(STAGE).change(|world| world.exit(0, 0));
-    node.restart(STAGE).run_for(STAGE).ends_as("Succeeded a(postStart)=0");
+    node.restart(STAGE).run_for(STAGE).assert_outcome("Succeeded a(postStart)=0");
 }
 
 #[test]
 fn containers_without_a_checkpoint_do_not_rerun_hooks() {
     let node = running("Always", &[]);
     std::fs::remove_dir_all(node.root.path().join("pods/pod/plugins/lifecycle")).expect("a checkpoint");
-    node.restart(SECOND).run_for(STAGE).ends_as("Running Ready a(postStart)=running");
+    node.restart(SECOND).run_for(STAGE).assert_outcome("Running Ready a(postStart)=running");
 }
 
 #[test]
@@ -245,7 +248,7 @@ fn an_eviction_outlives_a_failed_write_and_the_pod_directory() {
     std::fs::remove_file(obstacle).expect("removed");
     let node = node.run_for(STAGE / 2);
     std::fs::remove_dir_all(node.root.path().join("pods/pod")).expect("removed");
-    node.restart(STAGE).run_for(STAGE).ends_as("Failed a(postStart,preStop)=0");
+    node.restart(STAGE).run_for(STAGE).assert_outcome("Failed a(postStart,preStop)=0");
 }
 
 fn static_node() -> Node {
@@ -270,7 +273,7 @@ fn a_static_pod_is_removed_gracefully_and_runs_again_if_restored() {
 #[test]
 fn a_static_pod_runs_again_after_a_shutdown() {
     let node = static_node().evict("Terminated").run_for(STAGE).restart(STAGE);
-    node.run_for(STAGE).ends_as("Gone a(postStart,preStop)=0 a(postStart)=running");
+    node.run_for(STAGE).assert_outcome("Gone a(postStart,preStop)=0 a(postStart)=running");
 }
 
 #[test]
@@ -297,6 +300,6 @@ fn a_restored_replica_starts_after_its_predecessor_has_used_its_grace() {
 fn a_pod_whose_deletion_is_undone_fails_so_that_it_is_replaced() {
     let node = running("Always", &[]).change(|world| world.is_evicting = true);
     let backup = Pod::clone(&node.world.lock().pods[UID]);
-    let node = node.delete_stubborn().run_for(SECOND).change(|world| world.store_pod(backup));
-    node.run_for(STAGE).change(invariants::converged).ends_as("Failed a(postStart,preStop)=137");
+    let node = node.delete_ignoring_signals().run_for(SECOND).change(|world| world.store_pod(backup));
+    node.run_for(STAGE).change(invariants::check_converged).assert_outcome("Failed a(postStart,preStop)=137");
 }

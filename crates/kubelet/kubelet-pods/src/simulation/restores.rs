@@ -15,10 +15,10 @@ use super::invariants::{self, condition, phase};
 use super::kubelet::{self, Kubelet};
 use super::network::Plugin;
 use super::temporary_root;
-use super::world::{GRACE_SECONDS, Shared, World};
+use super::world::{GRACE_SECONDS, SharedWorld, World};
 use crate::clock;
 
-const STAGE: Duration = Duration::from_secs(20);
+const STAGE_DURATION: Duration = Duration::from_secs(20);
 const SECOND: Duration = Duration::from_secs(1);
 const API_PLUGINS: [Plugin; 2] = [Plugin::Whereabouts, Plugin::Calico];
 
@@ -66,7 +66,7 @@ fn relist(world: &mut World, mut cached: Objects) {
 }
 
 struct Node {
-    world: Shared,
+    world: SharedWorld,
     kubelet: Kubelet,
     root: tempfile::TempDir,
 }
@@ -85,7 +85,7 @@ impl Node {
     /// Applies `change`, and lets the kubelet react.
     fn run(&self, change: impl FnOnce(&mut World)) {
         change(&mut self.world.lock());
-        self.kubelet.run_for(STAGE);
+        self.kubelet.run_for(STAGE_DURATION);
     }
 
     fn restart(self, meanwhile: impl FnOnce(&mut World)) -> Self {
@@ -104,7 +104,7 @@ impl Node {
     }
 
     /// Removes the checkpoints that earlier releases did not write.
-    fn downgrade(&self) {
+    fn remove_newer_checkpoints(&self) {
         for dir in std::fs::read_dir(self.root.path().join("pods")).expect("a directory").flatten() {
             std::fs::remove_dir_all(dir.path().join("plugins/sandbox")).expect("a checkpoint");
         }
@@ -124,7 +124,7 @@ impl Node {
     #[track_caller]
     fn check_converged(&self) {
         self.run(|_| {});
-        self.run(invariants::converged);
+        self.run(invariants::check_converged);
         self.check(|world| {
             world.pods.iter().all(|(uid, pod)| {
                 let ip = pod.status.as_ref().and_then(|status| status.pod_ip.as_ref());
@@ -188,7 +188,7 @@ fn a_restore_is_noticed_before_the_informer_relists() {
 fn sandboxes_of_an_earlier_release_survive_the_upgrade_but_not_a_restore() {
     for plugin in API_PLUGINS {
         let (node, backup) = changed_since_backup(plugin);
-        node.downgrade();
+        node.remove_newer_checkpoints();
         let node = node.restart(|world| world.expects_idle = true);
         node.check_converged();
         let node = node.restart(|world| {
@@ -198,7 +198,7 @@ fn sandboxes_of_an_earlier_release_survive_the_upgrade_but_not_a_restore() {
         node.check_converged();
     }
     let (node, backup) = changed_since_backup(Plugin::Calico);
-    node.downgrade();
+    node.remove_newer_checkpoints();
     node.restart(|world| drop(restore(world, &backup))).check_converged();
 }
 
@@ -207,9 +207,9 @@ fn an_api_outage_and_a_kubelet_restart_replace_no_new_sandbox() {
     for (plugin, millis) in API_PLUGINS.into_iter().flat_map(|plugin| (0..16).map(move |step| (plugin, step * 30))) {
         let node = Node::new(plugin, [pod("new", "Never")]);
         node.kubelet.run_for(Duration::from_millis(millis));
-        node.run(|world| world.api_down_until = clock::now() + 4 * STAGE);
+        node.run(|world| world.api_down_until = clock::now() + 4 * STAGE_DURATION);
         let node = node.restart(|_| {});
-        node.kubelet.run_for(3 * STAGE);
+        node.kubelet.run_for(3 * STAGE_DURATION);
         node.check_converged();
         node.check(|world| world.network.addresses.len() == 1);
     }

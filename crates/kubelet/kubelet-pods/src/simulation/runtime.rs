@@ -3,7 +3,7 @@
 use std::collections::HashMap;
 use std::time::Duration;
 
-use cri::events::{Event, Source};
+use cri::events::{Event, EventSource};
 use cri::fake::{FakeRuntime, Message};
 use cri::v1::*;
 use futures::StreamExt as _;
@@ -16,11 +16,11 @@ use tonic::{Result, Status};
 use super::faults::Fault;
 use super::invariants;
 use super::network::Plugin;
-use super::world::{INIT, Instance, POST_START, PRE_STOP, Shared, World, now_nanos};
+use super::world::{INIT, Instance, POST_START, PRE_STOP, SharedWorld, World, now_nanos};
 use crate::clock;
 
 /// Calls that are slow enough for other faults to interrupt.
-const SLOW: [&str; 6] = [
+const SLOW_CALLS: [&str; 6] = [
     "run_pod_sandbox",
     "stop_pod_sandbox",
     "create_container",
@@ -31,7 +31,7 @@ const SLOW: [&str; 6] = [
 
 const HOOK_DURATION: Duration = Duration::from_millis(1200);
 
-pub struct Runtime(pub Shared);
+pub struct Runtime(pub SharedWorld);
 
 impl FakeRuntime for Runtime {
     fn call(&self, name: &'static str, request: Message) -> BoxFuture<'static, Result<Message>> {
@@ -46,18 +46,18 @@ impl FakeRuntime for Runtime {
                 return Ok(boxed(cri::v1::VersionResponse { runtime_name: "simulated".into(), ..Default::default() }));
             }
             let _call = InFlight::new(&world, name);
-            transmit(&world, name, Fault::FailedCall).await?;
+            delay_or_drop(&world, name, Fault::FailedCall).await?;
             let response = match name {
-                "stop_container" => boxed(stop_container(&world, typed(request)).await?),
+                "stop_container" => boxed(stop_container(&world, downcast_request(request)).await?),
                 _ => dispatch(&mut world.lock(), name, request)?,
             };
-            transmit(&world, name, Fault::LostReply).await?;
+            delay_or_drop(&world, name, Fault::LostReply).await?;
             Ok(response)
         })
     }
 
-    fn subscribe(&self, source: Source) -> Result<BoxStream<'static, Event>> {
-        if source == Source::Cri {
+    fn subscribe(&self, source: EventSource) -> Result<BoxStream<'static, Event>> {
+        if source == EventSource::Cri {
             return Err(Status::unimplemented("as in containerd 1.6"));
         }
         let (sender, events) = futures::channel::mpsc::unbounded();
@@ -67,10 +67,10 @@ impl FakeRuntime for Runtime {
 }
 
 /// Lists a call in [`World::in_flight`] until it returns or is cancelled.
-struct InFlight<'a>(&'a Shared, &'static str);
+struct InFlight<'a>(&'a SharedWorld, &'static str);
 
 impl<'a> InFlight<'a> {
-    fn new(world: &'a Shared, name: &'static str) -> Self {
+    fn new(world: &'a SharedWorld, name: &'static str) -> Self {
         world.lock().in_flight.push(name);
         Self(world, name)
     }
@@ -85,12 +85,12 @@ impl Drop for InFlight<'_> {
 }
 
 /// Delays a request or a response, and may lose it while the runtime is flaky.
-async fn transmit(world: &Shared, name: &str, fault: Fault) -> Result<()> {
-    let (max_millis, one_in) = if SLOW.contains(&name) { (150, 4) } else { (5, 16) };
+async fn delay_or_drop(world: &SharedWorld, name: &str, fault: Fault) -> Result<()> {
+    let (max_millis, one_in) = if SLOW_CALLS.contains(&name) { (150, 4) } else { (5, 16) };
     let latency = world.lock().latency(name, max_millis);
     sleep(latency).await;
     let mut world = world.lock();
-    if clock::now() < world.cri_flaky_until && world.draw("failure", one_in) == 0 {
+    if clock::now() < world.cri_flaky_until && world.random_below("failure", one_in) == 0 {
         world.record(fault, name);
         world.faults.extend((name == "update_container_resources").then_some(Fault::FailedResize));
         return Err(Status::unavailable("injected failure"));
@@ -98,7 +98,7 @@ async fn transmit(world: &Shared, name: &str, fault: Fault) -> Result<()> {
     Ok(())
 }
 
-fn typed<T: 'static>(request: Message) -> T {
+fn downcast_request<T: 'static>(request: Message) -> T {
     *request.downcast().expect("the request type of the call")
 }
 
@@ -116,29 +116,29 @@ fn dispatch(world: &mut World, name: &str, request: Message) -> Result<Message> 
         "container_stats" => boxed(ContainerStatsResponse::default()),
         "reopen_container_log" => boxed(ReopenContainerLogResponse {}),
         "image_status" => boxed(ImageStatusResponse { image: Some(Image::default()), ..Default::default() }),
-        "run_pod_sandbox" => boxed(run_sandbox(world, typed(request))?),
+        "run_pod_sandbox" => boxed(run_sandbox(world, downcast_request(request))?),
         "stop_pod_sandbox" => {
-            stop_sandbox(world, &typed::<StopPodSandboxRequest>(request).pod_sandbox_id);
+            stop_sandbox(world, &downcast_request::<StopPodSandboxRequest>(request).pod_sandbox_id);
             boxed(StopPodSandboxResponse {})
         }
-        "remove_pod_sandbox" => boxed(remove_sandbox(world, typed(request))),
-        "list_pod_sandbox" => boxed(list_sandboxes(world, typed(request))),
-        "pod_sandbox_status" => boxed(sandbox_status(world, typed(request))?),
-        "create_container" => boxed(create_container(world, typed(request))?),
-        "start_container" => boxed(start_container(world, typed(request))?),
-        "remove_container" => boxed(remove_container(world, typed(request))?),
-        "list_containers" => boxed(list_containers(world, typed(request))),
+        "remove_pod_sandbox" => boxed(remove_sandbox(world, downcast_request(request))),
+        "list_pod_sandbox" => boxed(list_sandboxes(world, downcast_request(request))),
+        "pod_sandbox_status" => boxed(sandbox_status(world, downcast_request(request))?),
+        "create_container" => boxed(create_container(world, downcast_request(request))?),
+        "start_container" => boxed(start_container(world, downcast_request(request))?),
+        "remove_container" => boxed(remove_container(world, downcast_request(request))?),
+        "list_containers" => boxed(list_containers(world, downcast_request(request))),
         "container_status" => {
-            let index = find(world, &typed::<ContainerStatusRequest>(request).container_id)?;
+            let index = find_instance(world, &downcast_request::<ContainerStatusRequest>(request).container_id)?;
             boxed(ContainerStatusResponse { status: Some(world.instances[index].status.clone()), ..Default::default() })
         }
-        "update_container_resources" => boxed(update_resources(world, typed(request))?),
-        "exec_sync" => boxed(probe(world, typed(request))?),
+        "update_container_resources" => boxed(update_resources(world, downcast_request(request))?),
+        "exec_sync" => boxed(probe(world, downcast_request(request))?),
         _ => panic!("the fake runtime does not implement {name}"),
     })
 }
 
-fn find(world: &World, id: &str) -> Result<usize> {
+fn find_instance(world: &World, id: &str) -> Result<usize> {
     world.instances.iter().position(|it| !it.is_removed && it.status.id == id).ok_or_else(|| Status::not_found(id))
 }
 
@@ -154,7 +154,7 @@ fn run_sandbox(world: &mut World, request: RunPodSandboxRequest) -> Result<RunPo
     let uid = &labels[labels::POD_UID];
     let id = format!("{uid}-sandbox-{}", world.next_serial());
     world.log(&format!("run {id}"));
-    world.check(&id, invariants::may_run_sandbox(world, uid));
+    world.record_violation(&id, invariants::check_sandbox_allowed(world, uid));
     world.network.add(&id);
     if let Some(pod) = world.pods.get(uid).filter(|_| world.network.plugin == Plugin::Calico) {
         let mut pod = k8s_openapi::api::core::v1::Pod::clone(pod);
@@ -171,7 +171,7 @@ fn stop_sandbox(world: &mut World, id: &str) {
     world.log(&format!("stop {id}"));
     for index in 0..world.instances.len() {
         if world.instances[index].sandbox == id {
-            world.check(id, invariants::may_discard(&world.instances[index]));
+            world.record_violation(id, invariants::check_removal_allowed(&world.instances[index]));
             world.exit(index, 137);
         }
     }
@@ -215,7 +215,7 @@ fn create_container(world: &mut World, request: CreateContainerRequest) -> Resul
     let id = format!("{uid}-{name}-{}", world.next_serial());
     let resources = linux.and_then(|linux| linux.resources).expect("resources");
     world.log(&format!("create {id} with {}m", resources.cpu_quota / 100));
-    world.check(&id, invariants::may_assign(world, &resources));
+    world.record_violation(&id, invariants::check_resources_allowed(world, &resources));
     let status = ContainerStatus {
         id: id.clone(),
         metadata,
@@ -237,12 +237,12 @@ fn create_container(world: &mut World, request: CreateContainerRequest) -> Resul
 }
 
 fn start_container(world: &mut World, request: StartContainerRequest) -> Result<StartContainerResponse> {
-    let (index, id) = (find(world, &request.container_id)?, &request.container_id);
+    let (index, id) = (find_instance(world, &request.container_id)?, &request.container_id);
     if world.ready_sandbox(&world.instances[index].uid) != Some(&world.instances[index].sandbox) {
         return Err(Status::unknown("the sandbox is not running"));
     }
     world.log(&format!("start {id}"));
-    world.check(id, invariants::may_start(world, &world.instances[index]));
+    world.record_violation(id, invariants::check_start_allowed(world, &world.instances[index]));
     let done_at = clock::now() + world.latency("init", 3000);
     let instance = &mut world.instances[index];
     instance.status.set_state(ContainerState::ContainerRunning);
@@ -252,8 +252,8 @@ fn start_container(world: &mut World, request: StartContainerRequest) -> Result<
 }
 
 /// As with containerd, a cancelled call has sent the stop signal but does not kill the process.
-async fn stop_container(world: &Shared, request: StopContainerRequest) -> Result<StopContainerResponse> {
-    let index = signal(&mut world.lock(), &request)?;
+async fn stop_container(world: &SharedWorld, request: StopContainerRequest) -> Result<StopContainerResponse> {
+    let index = send_stop_signal(&mut world.lock(), &request)?;
     let deadline = clock::now() + Duration::from_secs(request.timeout.unsigned_abs());
     while world.lock().instances[index].is_running() && clock::now() < deadline {
         sleep(Duration::from_millis(100)).await;
@@ -262,18 +262,18 @@ async fn stop_container(world: &Shared, request: StopContainerRequest) -> Result
     Ok(StopContainerResponse {})
 }
 
-fn signal(world: &mut World, request: &StopContainerRequest) -> Result<usize> {
-    let (index, id) = (find(world, &request.container_id)?, &request.container_id);
+fn send_stop_signal(world: &mut World, request: &StopContainerRequest) -> Result<usize> {
+    let (index, id) = (find_instance(world, &request.container_id)?, &request.container_id);
     let instance = world.instances[index].clone();
     if instance.is_running() {
         world.log(&format!("signal {id} with {} s of grace", request.timeout));
-        world.check(id, invariants::may_stop(world, &instance, request.timeout));
+        world.record_violation(id, invariants::check_stop_allowed(world, &instance, request.timeout));
         world.faults.extend(invariants::is_stopped_only_to_resize(world, &instance).then_some(Fault::RestartingResize));
         world.instances[index].was_signalled = true;
         world.instances[index]
             .deadline
             .get_or_insert(clock::now() + Duration::from_secs(request.timeout.unsigned_abs()));
-        if world.ignores_signals.unwrap_or(world.draw(id, 3) == 0) {
+        if world.ignores_signals.unwrap_or(world.random_below(id, 3) == 0) {
             world.record(Fault::IgnoredSignal, id);
         } else {
             world.instances[index].exits_at = Some(clock::now() + world.latency("exit", 1000));
@@ -283,9 +283,9 @@ fn signal(world: &mut World, request: &StopContainerRequest) -> Result<usize> {
 }
 
 fn remove_container(world: &mut World, request: RemoveContainerRequest) -> Result<RemoveContainerResponse> {
-    let (index, id) = (find(world, &request.container_id)?, &request.container_id);
+    let (index, id) = (find_instance(world, &request.container_id)?, &request.container_id);
     world.log(&format!("remove {id}"));
-    world.check(id, invariants::may_discard(&world.instances[index]));
+    world.record_violation(id, invariants::check_removal_allowed(&world.instances[index]));
     world.exit(index, 137);
     world.instances[index].is_removed = true;
     Ok(RemoveContainerResponse {})
@@ -309,22 +309,22 @@ fn update_resources(
     world: &mut World,
     request: UpdateContainerResourcesRequest,
 ) -> Result<UpdateContainerResourcesResponse> {
-    let (index, id) = (find(world, &request.container_id)?, &request.container_id);
+    let (index, id) = (find_instance(world, &request.container_id)?, &request.container_id);
     let resources = request.linux.expect("resources");
     world.record(Fault::InPlaceResize, &format!("{id} to {}m", resources.cpu_quota / 100));
-    world.check(id, invariants::may_assign(world, &resources));
+    world.record_violation(id, invariants::check_resources_allowed(world, &resources));
     world.instances[index].resources = resources;
     Ok(UpdateContainerResourcesResponse {})
 }
 
 /// As with containerd, a cancelled call kills the hook's process.
-async fn run_hook(world: &Shared, id: &str, hook: &'static str) -> Result<ExecSyncResponse> {
+async fn run_hook(world: &SharedWorld, id: &str, hook: &'static str) -> Result<ExecSyncResponse> {
     let _call = InFlight::new(world, "hook");
-    let index = find(&world.lock(), id)?;
-    let sent = transmit(world, hook, Fault::FailedHook).await;
+    let index = find_instance(&world.lock(), id)?;
+    let sent = delay_or_drop(world, hook, Fault::FailedHook).await;
     world.lock().log(&format!("{hook} of {id} begins"));
-    let is_allowed = invariants::may_run_hook(&world.lock().instances[index], hook);
-    world.lock().check(id, is_allowed);
+    let is_allowed = invariants::check_hook_allowed(&world.lock().instances[index], hook);
+    world.lock().record_violation(id, is_allowed);
     if sent.is_ok() {
         sleep(HOOK_DURATION).await;
     }
@@ -338,7 +338,7 @@ async fn run_hook(world: &Shared, id: &str, hook: &'static str) -> Result<ExecSy
 }
 
 fn probe(world: &mut World, request: ExecSyncRequest) -> Result<ExecSyncResponse> {
-    let is_unhealthy = world.instances[find(world, &request.container_id)?].is_unhealthy;
+    let is_unhealthy = world.instances[find_instance(world, &request.container_id)?].is_unhealthy;
     if is_unhealthy {
         world.record(Fault::FailedProbe, &request.container_id);
     }

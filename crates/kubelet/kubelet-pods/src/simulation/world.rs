@@ -26,7 +26,7 @@ pub const POST_START: &str = "postStart";
 pub const PRE_STOP: &str = "preStop";
 const START: Timestamp = Timestamp::constant(1_800_000_000, 0);
 
-pub type Shared = Arc<Mutex<World>>;
+pub type SharedWorld = Arc<Mutex<World>>;
 
 /// One container in the runtime. It stays listed here after its removal, for the invariants.
 #[derive(Clone, Default)]
@@ -100,20 +100,20 @@ pub fn now_nanos() -> i64 {
 }
 
 impl World {
-    pub fn new(seed: u64) -> Shared {
+    pub fn new(seed: u64) -> SharedWorld {
         clock::simulated::stop_at(START);
         Arc::new(Mutex::new(World { seed, ..World::default() }))
     }
 
     /// Returns a number below `limit`. It depends on the time, but not on the order of tasks within one instant.
-    pub fn draw(&self, purpose: &str, limit: u64) -> u64 {
+    pub fn random_below(&self, purpose: &str, limit: u64) -> u64 {
         let mut hasher = DefaultHasher::new();
         (self.seed, now_nanos(), purpose).hash(&mut hasher);
         hasher.finish() % limit
     }
 
     pub fn latency(&self, purpose: &str, max_millis: u64) -> Duration {
-        Duration::from_millis(1 + self.draw(purpose, max_millis))
+        Duration::from_millis(1 + self.random_below(purpose, max_millis))
     }
 
     pub fn next_serial(&mut self) -> u64 {
@@ -131,7 +131,7 @@ impl World {
         self.log(&format!("* {fault:?} {subject}"));
     }
 
-    pub fn check(&mut self, subject: &str, outcome: anyhow::Result<()>) {
+    pub fn record_violation(&mut self, subject: &str, outcome: anyhow::Result<()>) {
         if let Err(error) = outcome {
             self.log(&format!("VIOLATION {subject}: {error}"));
             self.violation.get_or_insert_with(|| format!("{subject}: {error}"));
@@ -177,7 +177,7 @@ impl World {
     }
 
     fn send_exit_event(&mut self, id: String) {
-        if clock::now() < self.cri_flaky_until && self.draw("event", 2) == 0 {
+        if clock::now() < self.cri_flaky_until && self.random_below("event", 2) == 0 {
             self.record(Fault::LostEvent, &id);
         } else {
             self.events.take_if(|events| events.unbounded_send(Event::Exited { id }).is_err());

@@ -26,12 +26,15 @@ use kubelet_common::{dependencies, spans};
 use kubelet_devices::device_manager;
 use kubelet_volumes::volume;
 use kubelet_volumes::volume_manager::CleanupDeps;
-use podsync::{Input, Kill, KillSteps, Plan, PodCgroup, PodRuntime, Resize, Stage, StartJob, SyncState, pod as spec};
+use podsync::{
+    ContainerKill, KillSteps, Plan, PlanInput, PodCgroup, PodLifecycle, PodRuntime, Resize, StartJob, SyncState,
+    pod as spec,
+};
 use tokio::sync::{mpsc, watch};
 use tokio::task::{AbortHandle, JoinSet};
 
 use self::lifecycle::{Cleanup, Lifecycle};
-use self::reporting::Reported;
+use self::reporting::LastReported;
 use self::termination::Termination;
 use self::volumes::VolumeSync;
 use crate::admission::{self, AdmissionDeps};
@@ -42,8 +45,8 @@ use crate::manager::Pods;
 use crate::mirror::MirrorDeps;
 use crate::probes::{self, ProbeDeps};
 use crate::resizer::{self, ResizerDeps};
-use crate::runtime_status::{Observer, ObserverDeps};
-use crate::starter::{Progress, Starter, StarterDeps, is_rejection};
+use crate::runtime_status::{ObserverDeps, PodRuntimeObserver};
+use crate::starter::{PodStarter, Progress, StarterDeps, is_rejection};
 use crate::{clock, pod_state, status_manager};
 
 dependencies! {
@@ -65,7 +68,7 @@ const CHECKPOINT_RETRY: Duration = Duration::from_secs(5);
 
 enum TaskResult {
     Job,
-    Killed(Kill),
+    Killed(ContainerKill),
     /// The IDs of the sandboxes that were stopped.
     Stopped(Vec<String>),
     Refreshed(volume::Result<volume::Volumes>),
@@ -104,14 +107,14 @@ pub struct Worker {
     preempted: Vec<Arc<PodEntry>>,
     sync_state: SyncState,
     checkpoint: Arc<LifecycleStore>,
-    observer: Observer,
+    observer: PodRuntimeObserver,
     /// The ID of the sandbox whose kind of IPAM is known.
     classified_sandbox: Option<String>,
     probes: probes::ProbeManager,
     tasks: Tasks,
     termination: Termination,
     volumes: VolumeSync,
-    reported: Reported,
+    reported: LastReported,
 }
 
 impl Worker {
@@ -126,7 +129,7 @@ impl Worker {
             probes: probes::ProbeManager::new(deps.clone(), entry.clone()),
             sync_state: SyncState {
                 crash_backoff,
-                last_instances: pod_state::instances(deps.settings(), &entry.uid),
+                last_instances: pod_state::read_last_instances(deps.settings(), &entry.uid),
                 ..SyncState::default()
             },
             checkpoint: Arc::new(LifecycleStore::open(deps.settings().pod_dir(&entry.uid), entry.checkpoints.clone())),
@@ -136,7 +139,7 @@ impl Worker {
             lifecycle: Lifecycle::New,
             cleanup: Cleanup::Pending { backoff: FINISH_RETRY },
             preempted: Vec::new(),
-            observer: Observer::default(),
+            observer: PodRuntimeObserver::default(),
             classified_sandbox: None,
             tasks: Tasks {
                 running: JoinSet::new(),
@@ -148,9 +151,9 @@ impl Worker {
             },
             termination: Termination::default(),
             volumes: VolumeSync::new(),
-            reported: Reported::new(states),
+            reported: LastReported::new(states),
         }
-        .restore()
+        .restore_checkpoint()
     }
 
     pub async fn run(mut self) {
@@ -183,8 +186,8 @@ impl Worker {
             }
         };
         clock::select! {
-            () = self.entry.updated() => return,
-            () = self.entry.woken() => {}
+            () = self.entry.wait_for_update() => return,
+            () = self.entry.wait_for_wake() => {}
             () = timer => {}
             Some(update) = self.tasks.progress.recv() => return self.apply_progress(update),
             Some(done) = self.tasks.running.join_next(), if !self.tasks.running.is_empty() => match done {
@@ -223,7 +226,7 @@ impl Worker {
 
     fn apply_result(&mut self, done: Option<TaskResult>) {
         match done {
-            Some(TaskResult::Killed(Kill { id, steps, .. })) => {
+            Some(TaskResult::Killed(ContainerKill { id, steps, .. })) => {
                 self.sync_state.finished_pre_stop.extend((steps == KillSteps::Hook).then(|| id.clone()));
                 self.sync_state.killing.remove(&id);
                 self.termination.kills.remove(&id);
@@ -277,7 +280,7 @@ impl Worker {
         };
         self.admit(&runtime).await;
         let now = clock::now();
-        let pod = Arc::new(self.pod());
+        let pod = Arc::new(self.pod_for_planning());
         let changed = self.sync_state.record_instances(&pod, &runtime, now);
         if !self.cleanup.is_released() {
             pod_state::save_instances(self.deps.settings(), &self.entry, changed);
@@ -291,33 +294,39 @@ impl Worker {
             // The object that the last job was missing may exist now.
             self.sync_state.retry_at = None;
         }
-        let stage = self.stage(&pod, &runtime, now);
+        let stage = self.advance_lifecycle(&pod, &runtime, now);
         let pod =
             admission::apply_resize(&*self.deps, &self.pods, &self.entry, pod, &mut self.sync_state.pending_resize);
         self.sync_state.record_specs(&pod);
         self.mark_pending_post_starts(&runtime);
         let probes = self.entry.probes.lock().clone();
-        let input =
-            Input { pod: &pod, stage: &stage, runtime: &runtime, sync_state: &self.sync_state, probes: &probes, now };
-        let mut plan = podsync::plan(&input);
+        let input = PlanInput {
+            pod: &pod,
+            stage: &stage,
+            runtime: &runtime,
+            sync_state: &self.sync_state,
+            probes: &probes,
+            now,
+        };
+        let mut plan = podsync::plan_pod_actions(&input);
         let mut status = match self.lifecycle.rejection() {
             Some(why) => podsync::admit::rejected_status(&pod, why, now),
             None => podsync::status(&input, &plan, &self.deps.host_ips(), self.observer.runtime_name()),
         };
-        device_manager::add_health(self.deps.settings(), self.deps.plugins(), &pod, &mut status);
+        device_manager::add_device_health(self.deps.settings(), self.deps.plugins(), &pod, &mut status);
         podsync::resize::hide_inherited_limits(&self.entry.desired().pod, &mut status);
         self.observer.resolve_recursive_mounts(&mut status);
         self.report_transitions(&pod, &runtime, &status, &plan);
-        self.entry.set_view(SyncResult { runtime: runtime.clone(), status: Some(status.clone()) });
+        self.entry.set_sync_result(SyncResult { runtime: runtime.clone(), status: Some(status.clone()) });
         self.publish(&self.status_to_publish(&status));
         self.probes.sync(&pod, &runtime, &self.sync_state.starting, !plan.stops_pod);
         self.execute_plan(&pod, &stage, &runtime, &mut plan).await;
         if plan.finished && self.tasks.running.is_empty() {
-            return self.finish(&pod, &runtime, &status).await;
+            return self.clean_up_pod(&pod, &runtime, &status).await;
         }
         // Volumes are still refreshed during a grace period, which can outlast a token. A removed pod gets no new
         // tokens.
-        if !matches!(stage, Stage::Run) && (!runtime.any_running() || self.entry.desired().removed) {
+        if !matches!(stage, PodLifecycle::Run) && (!runtime.any_running() || self.entry.desired().removed) {
             return NextSync::At(plan.wake_at);
         }
         self.volumes.refresher.start(self.deps.clone(), &self.entry, needs_refresh);
@@ -332,13 +341,13 @@ impl Worker {
                 Err(why) => self.lifecycle.reject(why),
             }
         }
-        self.preempted.retain(|other| other.blocks(&self.entry));
+        self.preempted.retain(|other| other.blocks_preemptor(&self.entry));
     }
 
-    async fn execute_plan(&mut self, pod: &Arc<Pod>, stage: &Stage, runtime: &PodRuntime, plan: &mut Plan) {
+    async fn execute_plan(&mut self, pod: &Arc<Pod>, stage: &PodLifecycle, runtime: &PodRuntime, plan: &mut Plan) {
         match stage {
-            Stage::Terminate { .. } => self.termination.started.cancel(),
-            Stage::Run => self.termination.grace_seconds = plan.stops_pod.then(|| spec::grace_period(pod)),
+            PodLifecycle::Terminate { .. } => self.termination.started.cancel(),
+            PodLifecycle::Run => self.termination.grace_seconds = plan.stops_pod.then(|| spec::grace_period(pod)),
         }
         self.cancel_obsolete_work(pod, runtime, plan);
         for (name, reason) in plan.backed_off.drain(..) {
@@ -346,7 +355,7 @@ impl Worker {
         }
         self.sync_state.record_kills(plan, runtime, clock::now());
         self.sync_state.record_displaced(std::mem::take(&mut plan.displaced), runtime);
-        self.save(pod, runtime, plan);
+        self.save_checkpoint(pod, runtime, plan);
         if let Some(id) = plan.lost_sandbox.take() {
             self.report_lost_sandbox(pod, id);
         }
@@ -380,7 +389,7 @@ impl Worker {
         }
     }
 
-    fn starter(&self, pod: &Arc<Pod>, runtime: &PodRuntime, job: StartJob) -> Starter {
+    fn new_starter(&self, pod: &Arc<Pod>, runtime: &PodRuntime, job: StartJob) -> PodStarter {
         let current = runtime.current_sandbox(spec::host_network(pod));
         let ips = |s: &podsync::Sandbox| if spec::host_network(pod) { self.deps.host_ips() } else { s.ips.clone() };
         let sandbox = current.map(|s| (s.id.clone(), ips(s), s.attempt));
@@ -390,7 +399,7 @@ impl Worker {
         }
         let (deps, progress) = (self.deps.clone(), self.tasks.progress_sender.clone());
         let (volumes, cancel) = (self.entry.volumes.lock().clone(), self.termination.started.clone());
-        Starter { deps, pod: pod.clone(), job, sandbox, volumes, instances, progress, cancel }
+        PodStarter { deps, pod: pod.clone(), job, sandbox, volumes, instances, progress, cancel }
     }
 
     fn start(&mut self, pod: &Arc<Pod>, runtime: &PodRuntime, job: StartJob) {
@@ -398,13 +407,13 @@ impl Worker {
             self.sync_state.pod_cgroup = Some(PodCgroup::of(pod));
             self.update_qos_cgroups(pod);
         }
-        let (deps, starter) = (self.deps.clone(), self.starter(pod, runtime, job));
+        let (deps, starter) = (self.deps.clone(), self.new_starter(pod, runtime, job));
         self.sync_state.is_job_running = true;
         let obsolete = self.termination.started.child_token();
         let work = Box::pin(starter.run(obsolete.clone(), self.checkpoint.clone(), self.pods.clone()));
         let traced = pod.clone();
         let task = self.tasks.running.spawn(async move {
-            deps.metrics().time_pod_worker("create", spans::pod("syncPod", &traced, work)).await;
+            deps.metrics().time_pod_worker("create", spans::in_pod_span("syncPod", &traced, work)).await;
             TaskResult::Job
         });
         self.tasks.job = Some(RunningJob { task, pod: pod.clone(), obsolete });

@@ -3,12 +3,12 @@
 use std::sync::Arc;
 
 use k8s_openapi::api::core::v1::Pod;
-use podsync::{Container, Kill, KillSteps, Outcome, Plan, PodRuntime, ProbeResults, StartJob, pod as spec};
+use podsync::{Container, ContainerKill, KillSteps, Outcome, Plan, PodRuntime, ProbeResults, StartJob, pod as spec};
 
 use super::{RunningJob, TaskResult, Worker};
 
 impl Worker {
-    pub(super) fn restore(mut self) -> Self {
+    pub(super) fn restore_checkpoint(mut self) -> Self {
         let mut probes = self.entry.probes.lock();
         // A container that was reported as started is past its hook, even if the checkpoint is older than that report.
         self.checkpoint.update(|saved| saved.post_starts.retain(|_, id| !probes.contains_key(id)));
@@ -24,7 +24,7 @@ impl Worker {
     }
 
     /// Must run before containers are stopped, because afterward only the checkpoint tells why a container exited.
-    pub(super) fn save(&self, pod: &Pod, runtime: &PodRuntime, plan: &Plan) {
+    pub(super) fn save_checkpoint(&self, pod: &Pod, runtime: &PodRuntime, plan: &Plan) {
         if plan.finished {
             return;
         }
@@ -47,7 +47,7 @@ impl Worker {
                 self.sync_state.stopping_since.zip(self.termination.grace_seconds).filter(|_| runtime.any_running());
             // A job can be stopping a container that `runtime` does not list yet.
             if !self.sync_state.is_job_running {
-                saved.stops.retain(|id, stop| runtime.has(id) && (plan.stops_pod || !stop.is_deferred));
+                saved.stops.retain(|id, stop| runtime.contains_id(id) && (plan.stops_pod || !stop.is_deferred));
             }
         });
     }
@@ -63,13 +63,13 @@ impl Worker {
     }
 
     /// Returns the stops that have begun. They are completed even if their cause has gone.
-    pub(super) fn unfinished_kills(&self, runtime: &PodRuntime) -> Vec<Kill> {
+    pub(super) fn unfinished_kills(&self, runtime: &PodRuntime) -> Vec<ContainerKill> {
         let saved = self.checkpoint.get();
         let is_unfinished = |instance: &&Container| {
             let belongs_to_job = self.sync_state.is_job_running && saved.awaits_post_start(&instance.id);
             instance.may_run() && !belongs_to_job && saved.stops.get(&instance.id).is_some_and(|stop| !stop.is_deferred)
         };
-        let kill = |instance: &Container| Kill {
+        let kill = |instance: &Container| ContainerKill {
             id: instance.id.clone(),
             name: instance.name.clone(),
             message: String::new(),
@@ -85,7 +85,7 @@ impl Worker {
         let is_interrupted =
             |it: &&Container| it.is_running() && saved.awaits_post_start(&it.id) && !saved.stops.contains_key(&it.id);
         let Some(instance) = runtime.containers.iter().rfind(is_interrupted).cloned() else { return };
-        let starter = self.starter(pod, runtime, StartJob { create_sandbox: None, start: Vec::new() });
+        let starter = self.new_starter(pod, runtime, StartJob { create_sandbox: None, start: Vec::new() });
         let lifecycle = self.checkpoint.clone();
         let task = self.tasks.running.spawn(async move {
             Box::pin(starter.resume_post_start(&instance, &lifecycle)).await;

@@ -12,7 +12,7 @@ use super::Worker;
 use crate::{pod_state, status_manager};
 
 /// The last status and events that a worker reported, kept to avoid repeating them.
-pub(super) struct Reported {
+pub(super) struct LastReported {
     /// The channel to the task that writes the status to the API server.
     pub status: watch::Sender<Option<PodStatus>>,
     /// The UID of the Pod object, or mirror pod, that the status was published for.
@@ -25,7 +25,7 @@ pub(super) struct Reported {
     pub stale_sandbox: Option<String>,
 }
 
-impl Reported {
+impl LastReported {
     pub fn new(status: watch::Sender<Option<PodStatus>>) -> Self {
         Self { status, target_uid: None, back_offs: BTreeMap::new(), lost_sandbox: None, stale_sandbox: None }
     }

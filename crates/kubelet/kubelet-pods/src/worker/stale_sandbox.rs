@@ -39,7 +39,7 @@ impl Worker {
     }
 
     /// Returns the pod to plan with. While its sandbox is stale, its grace period is capped.
-    pub(super) fn pod(&mut self) -> Pod {
+    pub(super) fn pod_for_planning(&mut self) -> Pod {
         let mut pod = self.entry.pod();
         if self.entry.sandbox.is_stale() && spec::grace_period(&pod) > restore::MAX_GRACE_SECONDS {
             pod.spec.get_or_insert_default().termination_grace_period_seconds = Some(restore::MAX_GRACE_SECONDS);

@@ -33,7 +33,7 @@ impl Pods {
             }
             Some(entry) => {
                 let old = entry.desired().pod;
-                status_manager::follow_restore(&entry, &old, pod);
+                status_manager::handle_store_restore(&entry, &old, pod);
                 entry.update(|desired| {
                     desired.pod = pod.clone();
                     desired.removed |= deleted;
@@ -100,7 +100,7 @@ impl Pods {
         if let Some(allocation) = admission::read_allocation(deps.settings(), &entry.uid) {
             *entry.allocation.lock() = allocation;
         }
-        pod_state::resume(deps.settings(), &entry);
+        pod_state::restore_entry(deps.settings(), &entry);
         if spec::is_static(&pod) {
             let mirror = self.table.lock().mirrors.get(&key(&pod)).cloned();
             entry.update(|desired| desired.mirror = mirror);
@@ -140,7 +140,7 @@ impl Pods {
         });
         match owner {
             Some(entry) => {
-                entry.desired().mirror.inspect(|old| status_manager::follow_restore(&entry, old, pod));
+                entry.desired().mirror.inspect(|old| status_manager::handle_store_restore(&entry, old, pod));
                 if pod.metadata.deletion_timestamp.is_some() {
                     entry.sandbox.set_unreported();
                 }

@@ -15,7 +15,7 @@ use crate::{clock, pod_state, status_manager};
 impl Worker {
     /// Releases the resources of a pod whose containers have all stopped. Removes the pod itself only if it is being
     /// deleted.
-    pub(super) async fn finish(&mut self, pod: &Pod, runtime: &PodRuntime, status: &PodStatus) -> NextSync {
+    pub(super) async fn clean_up_pod(&mut self, pod: &Pod, runtime: &PodRuntime, status: &PodStatus) -> NextSync {
         self.observer.invalidate();
         let desired = self.entry.desired();
         if desired.removed {
@@ -29,7 +29,7 @@ impl Worker {
         // The Pod object is kept until all drivers have released it, so that its volumes stay attached and its devices
         // reserved.
         if !self.cleanup.is_released() {
-            self.release(pod, status).await;
+            self.release_resources(pod, status).await;
         }
         self.publish(&self.status_to_publish(status));
         if let Cleanup::Pending { backoff } = self.cleanup {
@@ -53,17 +53,22 @@ impl Worker {
         if !remove_runtime_state(self.deps.settings(), self.deps.cri(), self.deps.cgroups(), pod, runtime).await {
             return again;
         }
-        pod_state::discard(self.deps.settings(), &self.entry.uid);
+        pod_state::remove_checkpoints(self.deps.settings(), &self.entry.uid);
         self.pods.forget(&self.deps, &self.entry.uid);
         NextSync::Gone
     }
 
-    async fn release(&mut self, pod: &Pod, status: &PodStatus) {
+    async fn release_resources(&mut self, pod: &Pod, status: &PodStatus) {
         self.volumes.refresher.stop().await;
         self.entry.checkpoints.flush();
         // Later retries would recreate the directory that is removed here.
         self.entry.checkpoints.clear();
-        match spans::pod("syncTerminatedPod", pod, Box::pin(volume_manager::remove(&*self.deps, spec::uid(pod)))).await
+        match spans::in_pod_span(
+            "syncTerminatedPod",
+            pod,
+            Box::pin(volume_manager::remove(&*self.deps, spec::uid(pod))),
+        )
+        .await
         {
             Ok(()) => self.cleanup = Cleanup::Released,
             Err(error) => tracing::warn!(%error, pod = self.entry.uid, "failed to remove pod volumes; retrying"),

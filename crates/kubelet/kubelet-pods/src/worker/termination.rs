@@ -9,7 +9,7 @@ use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::core::v1::Pod;
 use kubelet_common::spans;
 use podsync::plan::is_past_deadline;
-use podsync::{Kill, Plan, PodRuntime, Reason, Stage, pod as spec};
+use podsync::{ContainerKill, Plan, PodLifecycle, PodRuntime, Reason, pod as spec};
 
 use super::lifecycle::{Cause, Lifecycle};
 use super::{RUNTIME_RETRY, TaskResult, Worker};
@@ -31,7 +31,7 @@ pub(super) struct Termination {
 
 impl Worker {
     /// Advances the [`Lifecycle`], and returns whether the pod should run or terminate.
-    pub(super) fn stage(&mut self, pod: &Pod, runtime: &PodRuntime, now: Timestamp) -> Stage {
+    pub(super) fn advance_lifecycle(&mut self, pod: &Pod, runtime: &PodRuntime, now: Timestamp) -> PodLifecycle {
         let desired = self.entry.desired();
         let is_over = pod.metadata.deletion_timestamp.is_some() || desired.removed || spec::is_terminal(pod);
         let new_cause = match &self.lifecycle {
@@ -48,7 +48,7 @@ impl Worker {
         if let Some(cause) = new_cause {
             self.lifecycle = Lifecycle::Terminating(cause);
         }
-        let Lifecycle::Terminating(cause) = &self.lifecycle else { return Stage::Run };
+        let Lifecycle::Terminating(cause) = &self.lifecycle else { return PodLifecycle::Run };
         let failed = cause.failure().cloned();
         let given = self.entry.eviction().map_or_else(|| spec::grace_period(pod), |(_, seconds)| seconds);
         // A deletion that completes without the kubelet was forced. A pod that just vanished, as after a store restore,
@@ -57,7 +57,7 @@ impl Worker {
         let left = if is_gone { 0 } else { pod.metadata.deletion_grace_period_seconds.unwrap_or(given) };
         let grace_seconds = given.min(left).max(1);
         self.shorten_grace_period(grace_seconds);
-        Stage::Terminate { grace_seconds, failed }
+        PodLifecycle::Terminate { grace_seconds, failed }
     }
 
     /// Returns and records the reason why the kubelet has to fail a running pod: an eviction or its deadline.
@@ -91,7 +91,7 @@ impl Worker {
         self.sync_state.stopping_since = since.filter(|since| *since < clock::now());
     }
 
-    pub(super) fn kill(&mut self, pod: &Arc<Pod>, kill: Kill, ip: Option<String>) {
+    pub(super) fn kill(&mut self, pod: &Arc<Pod>, kill: ContainerKill, ip: Option<String>) {
         if !self.sync_state.killing.insert(kill.id.clone()) {
             return;
         }
@@ -103,7 +103,7 @@ impl Worker {
         self.termination.kills.insert(kill.id.clone(), grace.clone());
         self.tasks.running.spawn(async move {
             let work = Box::pin(killer::run(&*deps, &pod, &kill, ip.as_deref(), &grace, &lifecycle));
-            if let Err(error) = spans::pod("syncTerminatingPod", &pod, work).await {
+            if let Err(error) = spans::in_pod_span("syncTerminatingPod", &pod, work).await {
                 tracing::warn!(%error, container = kill.id, "failed to stop container");
                 tokio::time::sleep(RUNTIME_RETRY).await;
             }

@@ -18,7 +18,7 @@ pub enum Hierarchy {
 }
 
 impl Hierarchy {
-    pub fn mounted() -> Self {
+    pub fn detect() -> Self {
         let root = Path::new(ROOT);
         if root.join("cgroup.controllers").exists() {
             return Self::V2;
@@ -78,7 +78,7 @@ impl Hierarchy {
             .any(|path| self.dir("", path).join("memory.swap.max").exists())
     }
 
-    pub fn pids(&self, path: &str) -> u64 {
+    pub fn process_count(&self, path: &str) -> u64 {
         let text = std::fs::read_to_string(self.dir("pids", path).join("pids.current"));
         text.ok().and_then(|text| text.trim().parse().ok()).unwrap_or(0)
     }
@@ -89,7 +89,7 @@ impl Hierarchy {
     }
 
     /// Reads a file of the cgroup that the runtime created in `path` for a container or sandbox.
-    pub fn read_child(&self, controller: &str, path: &str, id: &str, file: &str) -> Option<String> {
+    pub fn read_container_file(&self, controller: &str, path: &str, id: &str, file: &str) -> Option<String> {
         let mut children = std::fs::read_dir(self.dir(controller, path)).ok()?.flatten();
         let child = children.find(|child| is_container_cgroup(&child.file_name().to_string_lossy(), id))?;
         std::fs::read_to_string(child.path().join(file)).ok()

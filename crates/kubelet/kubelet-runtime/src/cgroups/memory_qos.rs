@@ -7,7 +7,7 @@ use anyhow::Context as _;
 use k8s_openapi::api::core::v1::{Container, Pod};
 use kubelet_config::fields::Driver;
 use parking_lot::Mutex;
-use podsync::memory_qos::{Policy, Values};
+use podsync::memory_qos::{CgroupValues, Policy};
 
 use super::files::Hierarchy;
 use super::{BURSTABLE, Cgroups, GUARANTEED, driver_path, slices};
@@ -18,8 +18,8 @@ pub(super) struct MemoryQos {
     allocatable: i64,
     /// The values that `kubepods` and the Burstable cgroup need. While this is `None`, the pods are not known yet, and
     /// nothing is written.
-    wanted: Mutex<Option<[Values; 2]>>,
-    applied: Mutex<Option<[Values; 2]>>,
+    wanted: Mutex<Option<[CgroupValues; 2]>>,
+    applied: Mutex<Option<[CgroupValues; 2]>>,
 }
 
 impl Cgroups {
@@ -38,8 +38,8 @@ impl Cgroups {
 
     /// Returns a container's memory QoS files for CRI's `unified` field. `limit` is 0 if it has none.
     pub fn memory_qos_files(&self, pod: &Pod, container: &Container, limit: i64) -> HashMap<String, String> {
-        let values = self.memory_qos.iter().map(|it| it.policy.container(pod, container, limit, it.allocatable));
-        values.flat_map(Values::files).map(|(file, value)| (file.to_owned(), value)).collect()
+        let values = self.memory_qos.iter().map(|it| it.policy.container_values(pod, container, limit, it.allocatable));
+        values.flat_map(CgroupValues::files).map(|(file, value)| (file.to_owned(), value)).collect()
     }
 
     /// Updates the memory QoS files of a pod's cgroup, which must have been created.
@@ -47,12 +47,12 @@ impl Cgroups {
     /// Fails if the kernel or systemd refuses the values.
     pub async fn apply_memory_qos(&self, pod: &Pod) -> anyhow::Result<()> {
         let Some(state) = &self.memory_qos else { return Ok(()) };
-        self.set_memory_values(&self.pod_path(pod), state.policy.pod(pod)).await
+        self.set_memory_values(&self.pod_path(pod), state.policy.pod_values(pod)).await
     }
 
     pub(super) fn count_memory_requests(&self, pods: &[Arc<Pod>]) {
         if let Some(state) = &self.memory_qos {
-            *state.wanted.lock() = Some(state.policy.ancestors(pods.iter().map(AsRef::as_ref)));
+            *state.wanted.lock() = Some(state.policy.qos_cgroup_values(pods.iter().map(AsRef::as_ref)));
         }
     }
 
@@ -69,7 +69,7 @@ impl Cgroups {
         Ok(())
     }
 
-    async fn set_memory_values(&self, group: &str, values: Values) -> anyhow::Result<()> {
+    async fn set_memory_values(&self, group: &str, values: CgroupValues) -> anyhow::Result<()> {
         let driver = *self.driver.lock();
         let path = driver_path(driver, group);
         match driver {

@@ -36,12 +36,12 @@ const CLASSES: [&str; 3] = [GUARANTEED, BURSTABLE, BEST_EFFORT];
 
 /// Converts a cgroup path to the naming scheme of `driver`.
 fn driver_path(driver: Driver, cgroup: &str) -> String {
-    if driver == Driver::Systemd { slices::path(cgroup) } else { cgroup.to_owned() }
+    if driver == Driver::Systemd { slices::slice_path(cgroup) } else { cgroup.to_owned() }
 }
 
 /// Whether containers can swap, which needs `LimitedSwap` and the swap controller of cgroups v2.
 pub fn allows_swap(config: &KubeletConfiguration) -> bool {
-    config.limits_swap() && matches!(Hierarchy::mounted(), Hierarchy::V2) && Hierarchy::V2.has_swap_accounting()
+    config.limits_swap() && matches!(Hierarchy::detect(), Hierarchy::V2) && Hierarchy::V2.has_swap_accounting()
 }
 
 /// Returns `capacity` less the `pid` reservations, if any are enforced.
@@ -83,7 +83,7 @@ pub struct Cgroups {
 impl Cgroups {
     pub fn new(config: &KubeletConfiguration, cri: cri::Client, milli_cpu: i64, memory_bytes: i64) -> Self {
         Self {
-            hierarchy: Hierarchy::mounted(),
+            hierarchy: Hierarchy::detect(),
             cri,
             root: config.cgroup_root.trim_end_matches('/').to_owned(),
             per_qos: config.cgroups_per_qos,
@@ -181,15 +181,15 @@ impl Cgroups {
         if pod_limits(pod, self.has_static_cpu_policy).cpu_quota == NO_QUOTA {
             limits.cpu_quota = NO_QUOTA;
         }
-        self.without_swap(limits)
+        self.resources_without_swap(limits)
     }
 
     /// Returns the `overhead` of a pod's sandbox configuration.
     pub(crate) fn overhead_resources(&self, pod: &Pod) -> cri::v1::LinuxContainerResources {
-        resources::overhead_limits(pod).map(|limits| self.without_swap(limits)).unwrap_or_default()
+        resources::overhead_limits(pod).map(|limits| self.resources_without_swap(limits)).unwrap_or_default()
     }
 
-    fn without_swap(&self, limits: Limits) -> cri::v1::LinuxContainerResources {
+    fn resources_without_swap(&self, limits: Limits) -> cri::v1::LinuxContainerResources {
         let mut linux = self.cri_resources(limits);
         linux.unified.remove("memory.swap.max");
         let cpu_period = if self.has_quotas { self.cpu_period } else { 0 };
@@ -261,7 +261,7 @@ impl Cgroups {
             (self.pod_path(pod), self.apply_quota_settings(pod_limits(pod, self.has_static_cpu_policy)));
         // systemd does not report it when the kernel refuses a limit.
         if limits.memory_bytes > 0 && *self.driver.lock() == Driver::Systemd {
-            self.hierarchy.check_memory_limit(&slices::path(&cgroup), limits.memory_bytes)?;
+            self.hierarchy.check_memory_limit(&slices::slice_path(&cgroup), limits.memory_bytes)?;
         }
         self.create(&cgroup, limits, self.pod_pids).await?;
         self.apply_memory_qos(pod).await?;
@@ -279,14 +279,14 @@ impl Cgroups {
         let outcome = match driver {
             _ if !self.per_qos => return Ok(()),
             Driver::Cgroupfs => self.hierarchy.create(cgroup, limits, pids),
-            Driver::Systemd => Box::pin(slices::create(&slices::path(cgroup), limits, pids, is_unified)).await,
+            Driver::Systemd => Box::pin(slices::create(&slices::slice_path(cgroup), limits, pids, is_unified)).await,
         };
-        metrics::cgroup_operation(if exists { "update" } else { "create" }, began.elapsed());
+        metrics::record_cgroup_operation(if exists { "update" } else { "create" }, began.elapsed());
         outcome
     }
 
     /// Returns the available memory of all pods together.
-    pub fn memory(&self) -> SignalLevel {
+    pub fn available_memory(&self) -> SignalLevel {
         let path = driver_path(*self.driver.lock(), &self.qos_path(GUARANTEED));
         let capacity = self.allocatable.memory_bytes.unsigned_abs();
         SignalLevel { available: capacity.saturating_sub(self.hierarchy.working_set(&path)), capacity }
@@ -298,17 +298,17 @@ impl Cgroups {
         self.per_qos.then(|| self.hierarchy.working_set(&self.parent(pod))).filter(|bytes| *bytes > 0)
     }
 
-    pub fn pids(&self, pod: &Pod) -> u64 {
-        if self.per_qos { self.hierarchy.pids(&self.parent(pod)) } else { 0 }
+    pub fn process_count(&self, pod: &Pod) -> u64 {
+        if self.per_qos { self.hierarchy.process_count(&self.parent(pod)) } else { 0 }
     }
 
     /// Reads a file of the cgroup that the runtime created for a container or sandbox of the pod.
     pub fn read(&self, pod: &Pod, id: &str, controller: &str, file: &str) -> Option<String> {
-        self.hierarchy.read_child(controller, &self.parent(pod), id, file)
+        self.hierarchy.read_container_file(controller, &self.parent(pod), id, file)
     }
 
     /// Reads a file of the pod's own cgroup.
-    pub fn read_pod(&self, pod: &Pod, controller: &str, file: &str) -> Option<String> {
+    pub fn read_pod_file(&self, pod: &Pod, controller: &str, file: &str) -> Option<String> {
         self.per_qos.then(|| std::fs::read_to_string(self.hierarchy.file(controller, &self.parent(pod), file)))?.ok()
     }
 
@@ -316,7 +316,7 @@ impl Cgroups {
     pub async fn remove_pod(&self, uid: &str) -> bool {
         let (mut gone, began) = (true, Instant::now());
         for cgroup in CLASSES.map(|class| format!("{}/pod{uid}", self.qos_path(class))) {
-            let slice = slices::path(&cgroup);
+            let slice = slices::slice_path(&cgroup);
             if self.hierarchy.exists(&slice) {
                 // This can fail if systemd has forgotten the slice, and it remains only in a hierarchy that systemd
                 // does not manage.
@@ -325,14 +325,14 @@ impl Cgroups {
             }
             gone &= self.hierarchy.remove(&cgroup);
         }
-        metrics::cgroup_operation("destroy", began.elapsed());
+        metrics::record_cgroup_operation("destroy", began.elapsed());
         gone
     }
 
     /// Returns the UIDs of the pods that have a cgroup.
-    pub fn pods(&self) -> BTreeSet<String> {
+    pub fn pod_uids(&self) -> BTreeSet<String> {
         let in_class = |cgroup: String| {
-            let slices = self.hierarchy.children(&slices::path(&cgroup));
+            let slices = self.hierarchy.children(&slices::slice_path(&cgroup));
             let slices = slices.into_iter().filter_map(|name| slices::cgroup_name(&name));
             slices.chain(self.hierarchy.children(&cgroup))
         };
@@ -347,7 +347,7 @@ fn pod_limits(pod: &Pod, has_static_cpu_policy: bool) -> Limits {
     let limits = resources::pod_limits(pod);
     let has_pod_level_limit =
         pod.spec.as_ref().and_then(|spec| spec.resources.as_ref()?.limits.as_ref()?.get("cpu")).is_some();
-    let is_unlimited = has_static_cpu_policy && !has_pod_level_limit && podsync::cpus::is_exclusive(pod);
+    let is_unlimited = has_static_cpu_policy && !has_pod_level_limit && podsync::cpus::has_exclusive_cpus(pod);
     if is_unlimited { Limits { cpu_quota: NO_QUOTA, ..limits } } else { limits }
 }
 

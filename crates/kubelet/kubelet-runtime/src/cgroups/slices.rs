@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use anyhow::Context as _;
-use podsync::memory_qos::Values;
+use podsync::memory_qos::CgroupValues;
 use podsync::resources::{self, Limits};
 use zbus::{OwnedObjectPath, Variant};
 
@@ -35,7 +35,7 @@ const CALL_TIMEOUT: Duration = Duration::from_secs(25);
 const QUOTA_STEP_USEC: u64 = 10_000;
 
 /// Converts a cgroup path to a slice path: `/a/pod1-2` becomes `/a.slice/a-pod1_2.slice`.
-pub fn path(of: &str) -> String {
+pub fn slice_path(of: &str) -> String {
     let parts: Vec<String> = of.split('/').filter(|part| !part.is_empty()).map(|part| part.replace('-', "_")).collect();
     (1..=parts.len()).map(|depth| format!("/{}.slice", parts[..depth].join("-"))).collect()
 }
@@ -45,7 +45,7 @@ pub fn cgroup_name(name: &str) -> Option<String> {
     Some(name.strip_suffix(".slice")?.rsplit('-').next()?.replace('_', "-"))
 }
 
-fn name(path: &str) -> &str {
+fn unit_name(path: &str) -> &str {
     path.rsplit('/').next().unwrap_or(path)
 }
 
@@ -74,7 +74,7 @@ fn properties(limits: Limits, pids: Option<i64>, is_unified: bool) -> Vec<(&'sta
 pub async fn create(path: &str, limits: Limits, pids: Option<i64>, is_unified: bool) -> anyhow::Result<()> {
     let all =
         Vec::from_iter(properties(limits, pids, is_unified).into_iter().map(|(key, value)| (key, Variant::new(value))));
-    let (systemd, name) = (connect().await?, name(path));
+    let (systemd, name) = (connect().await?, unit_name(path));
     let result = match systemd.start_transient_unit(name, "replace", &all, &[]).await {
         Err(zbus::Error::MethodError(error, ..)) if error.as_str() == UNIT_EXISTS => {
             systemd.set_unit_properties(name, true, &all).await
@@ -85,17 +85,17 @@ pub async fn create(path: &str, limits: Limits, pids: Option<i64>, is_unified: b
 }
 
 /// Sets the memory protection and throttling of a slice.
-pub async fn set_memory_values(path: &str, values: Values) -> anyhow::Result<()> {
+pub async fn set_memory_values(path: &str, values: CgroupValues) -> anyhow::Result<()> {
     let all = [("MemoryMin", values.min), ("MemoryLow", values.low), ("MemoryHigh", values.high.unwrap_or(u64::MAX))];
     let all = all.map(|(key, value)| (key, Variant::new(value)));
-    let set = connect().await?.set_unit_properties(name(path), true, &all).await;
-    set.with_context(|| format!("failed to update systemd unit {}", name(path)))
+    let set = connect().await?.set_unit_properties(unit_name(path), true, &all).await;
+    set.with_context(|| format!("failed to update systemd unit {}", unit_name(path)))
 }
 
 /// Queues a job that stops the slice and its processes.
 pub async fn stop(path: &str) -> anyhow::Result<()> {
-    let stopped = connect().await?.stop_unit(name(path), "replace").await;
-    stopped.map(drop).with_context(|| format!("failed to stop systemd unit {}", name(path)))
+    let stopped = connect().await?.stop_unit(unit_name(path), "replace").await;
+    stopped.map(drop).with_context(|| format!("failed to stop systemd unit {}", unit_name(path)))
 }
 
 /// Each operation has its own connection, so a restart of the bus needs no handling.
@@ -113,8 +113,8 @@ mod tests {
     #[test]
     fn names_are_upstreams() {
         let pod = "/kubepods.slice/kubepods-burstable.slice/kubepods-burstable-pod1_2.slice";
-        assert_eq!(path("/kubepods/burstable/pod1-2"), pod);
-        assert_eq!((cgroup_name(name(pod)).as_deref(), cgroup_name("cpu.max")), (Some("pod1-2"), None));
+        assert_eq!(slice_path("/kubepods/burstable/pod1-2"), pod);
+        assert_eq!((cgroup_name(unit_name(pod)).as_deref(), cgroup_name("cpu.max")), (Some("pod1-2"), None));
     }
 
     #[test]

@@ -164,7 +164,7 @@ impl Images {
     /// Returns the local image if it exists and the pod may use it without proving access to its registry.
     async fn accessible_image(&self, request: &ImageRequest<'_>) -> cri::Result<Option<Image>> {
         let Some(found) = self.status(request.image).await? else { return Ok(None) };
-        let Some(required) = self.pulls.required_proofs(request.image, &found) else { return Ok(Some(found)) };
+        let Some(required) = self.pulls.required_credential_ids(request.image, &found) else { return Ok(Some(found)) };
         let own = Box::pin(self.secret_credentials(request.pod, request.image)).await;
         let has_secret = own.iter().flat_map(|(_, proofs)| proofs).any(|proof| required.contains(proof));
         Ok((has_secret || Box::pin(self.service_account_has_pulled(request.pod, &required)).await).then_some(found))
@@ -201,19 +201,19 @@ impl Images {
         let mut own = self.secret_credentials(pod, image).await;
         own.extend(Box::pin(self.service_account_credentials(pod, image)).await);
         // A pull is recorded in advance only if it uses the pod's own credentials. Otherwise any pod may use the image.
-        let pull = own.first().map(|_| self.pulls.begin(image, &before, jiff::Timestamp::now())).transpose()?;
+        let pull = own.first().map(|_| self.pulls.record_intent(image, &before, jiff::Timestamp::now())).transpose()?;
         let proofs = self.try_credentials(pod, own, image, sandbox).await;
         let found = self.status(image).await.map_err(|e| e.to_string())?;
         // A preloaded image stays available to all pods, because they may have no registry to pull from.
         let was_preloaded = |found: &Image| {
-            before.iter().any(|one| one.id == found.id) && self.pulls.required_proofs(image, found).is_none()
+            before.iter().any(|one| one.id == found.id) && self.pulls.required_credential_ids(image, found).is_none()
         };
         // The call can fail after the image has been downloaded.
         if let Some(found) = found.as_ref().filter(|found| !was_preloaded(found) && (proofs.is_ok() || pull.is_some()))
         {
-            self.pulls.add_proofs(image, &found.id, proofs.as_deref().unwrap_or_default())?;
+            self.pulls.add_credential_ids(image, &found.id, proofs.as_deref().unwrap_or_default())?;
         }
-        pull.map_or(Ok(()), |pull| self.pulls.end(&pull)).and(proofs)?;
+        pull.map_or(Ok(()), |pull| self.pulls.remove_intent(&pull)).and(proofs)?;
         found.ok_or_else(|| "image not found in the container runtime after a successful pull".into())
     }
 
@@ -258,7 +258,7 @@ impl Images {
             match self.objects.secret(podsync::pod::namespace(pod), &reference.name).await {
                 Ok(Some(secret)) => {
                     let uid = secret.metadata.uid.as_deref().unwrap_or_default();
-                    let logins = keyring::matching(&keyring::of_secret(&secret), image);
+                    let logins = keyring::matching_credentials(&keyring::from_pull_secret(&secret), image);
                     found.extend(logins.iter().map(|auth| (Some(auth.clone()), pull_records::proofs(uid, auth))));
                 }
                 Ok(None) => {
@@ -275,9 +275,9 @@ impl Images {
     }
 
     async fn node_credentials(&self, pod: &Pod, image: &str) -> Vec<AuthConfig> {
-        let mut found = keyring::matching(&keyring::of_node(&self.root_dir), image);
+        let mut found = keyring::matching_credentials(&keyring::read_node_keyring(&self.root_dir), image);
         for provider in &self.providers {
-            if provider.token_attributes(image).and(service_account::name(pod)).is_none() {
+            if provider.token_attributes(image).and(service_account::service_account_name(pod)).is_none() {
                 found.extend(Box::pin(provider.credentials(image, None)).await);
             }
         }

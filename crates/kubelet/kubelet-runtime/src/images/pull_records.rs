@@ -11,14 +11,14 @@ use std::path::PathBuf;
 use cri::v1::{AuthConfig, Image};
 use jiff::Timestamp;
 use kubelet_common::checkpoint::{self, Checkpoint};
-use kubelet_config::fields::Verification;
+use kubelet_config::fields::ImagePullVerification;
 use kubelet_config::keyring::repository;
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
 
 /// The limit per image. The oldest IDs are dropped, so pods with those credentials pull the image again.
-const MAX_PROOFS: usize = 200;
+const MAX_CREDENTIAL_IDS: usize = 200;
 const MAX_PULL_SECONDS: i64 = 2 * 3600;
 /// The credential ID of a pull without credentials, or with the node's. Any pod may use such an image.
 pub const ANY_POD: &str = "";
@@ -56,7 +56,7 @@ impl Checkpoint for PullIntent {
 
 pub struct PullRecords {
     pub dir: PathBuf,
-    pub policy: Verification,
+    pub policy: ImagePullVerification,
     /// Repository names, or prefixes that end in `/*`.
     pub allowlist: Vec<String>,
     pub write_lock: Mutex<()>,
@@ -74,8 +74,8 @@ pub fn proofs(secret_uid: &str, auth: &AuthConfig) -> Vec<String> {
 
 impl PullRecords {
     /// Returns the credential IDs of which a pod needs one to use a local image, or `None` if any pod may use it.
-    pub fn required_proofs(&self, image: &str, found: &Image) -> Option<Vec<String>> {
-        if self.policy == Verification::NeverVerify {
+    pub fn required_credential_ids(&self, image: &str, found: &Image) -> Option<Vec<String>> {
+        if self.policy == ImagePullVerification::NeverVerify {
             return None;
         }
         let (wanted, _guard) = (repository(image), self.write_lock.lock());
@@ -92,14 +92,14 @@ impl PullRecords {
         let matches_entry =
             |entry: &String| entry.strip_suffix('*').map_or(entry == repository, |start| repository.starts_with(start));
         match self.policy {
-            Verification::AlwaysVerify => false,
-            Verification::NeverVerifyAllowlistedImages => self.allowlist.iter().any(matches_entry),
+            ImagePullVerification::AlwaysVerify => false,
+            ImagePullVerification::NeverVerifyAllowlistedImages => self.allowlist.iter().any(matches_entry),
             _ => true,
         }
     }
 
     /// Records the start of a pull. `all` are the existing images. Returns the name for [`PullRecords::remove_intent`].
-    pub fn begin(&self, image: &str, all: &[Image], now: Timestamp) -> Result<String, String> {
+    pub fn record_intent(&self, image: &str, all: &[Image], now: Timestamp) -> Result<String, String> {
         let at_second = now.as_second();
         let (name, before) = (hash(&format!("{image} {now}")), all.iter().map(|one| one.id.clone()).collect());
         checkpoint::write(&self.dir, &name, &PullIntent { repository: repository(image), at_second, before })
@@ -108,19 +108,19 @@ impl PullRecords {
 
     /// Removes the intents of pulls that were abandoned long ago, and marks the images that they may have downloaded as
     /// private.
-    pub fn expire(&self, all: &[Image], now: Timestamp) -> Result<(), String> {
+    pub fn expire_intents(&self, all: &[Image], now: Timestamp) -> Result<(), String> {
         for (name, pull) in checkpoint::read_all::<PullIntent>(&self.dir) {
             if pull.at_second + MAX_PULL_SECONDS < now.as_second() {
                 all.iter()
                     .filter(|one| pull.may_have_pulled(one))
-                    .try_for_each(|one| self.add_proofs(&pull.repository, &one.id, &[]))?;
-                self.end(&name)?;
+                    .try_for_each(|one| self.add_credential_ids(&pull.repository, &one.id, &[]))?;
+                self.remove_intent(&name)?;
             }
         }
         Ok(())
     }
 
-    pub fn add_proofs(&self, image: &str, id: &str, proofs: &[String]) -> Result<(), String> {
+    pub fn add_credential_ids(&self, image: &str, id: &str, proofs: &[String]) -> Result<(), String> {
         let _writing = self.write_lock.lock();
         let mut pulled = checkpoint::read::<PullRecord>(&self.dir, &hash(id)).unwrap_or_default();
         let new = proofs.iter().map(|proof| (repository(image), proof.clone()));
@@ -129,12 +129,12 @@ impl PullRecords {
             return Ok(());
         }
         pulled.proofs.extend(new);
-        pulled.proofs.drain(..pulled.proofs.len().saturating_sub(MAX_PROOFS));
+        pulled.proofs.drain(..pulled.proofs.len().saturating_sub(MAX_CREDENTIAL_IDS));
         checkpoint::write(&self.dir, &hash(id), &pulled)
     }
 
     /// Removes a pull's intent. Call it once the runtime has responded and the image's record is written.
-    pub fn end(&self, pull: &str) -> Result<(), String> {
+    pub fn remove_intent(&self, pull: &str) -> Result<(), String> {
         let _writing = self.write_lock.lock();
         checkpoint::remove::<PullIntent>(&self.dir, pull)
     }
@@ -155,7 +155,7 @@ mod tests {
         Image { id: id.into(), repo_tags: vec![IMAGE.into()], ..Image::default() }
     }
 
-    fn pulls(dir: &tempfile::TempDir, policy: Verification) -> PullRecords {
+    fn pulls(dir: &tempfile::TempDir, policy: ImagePullVerification) -> PullRecords {
         PullRecords {
             dir: dir.path().into(),
             policy,
@@ -167,14 +167,17 @@ mod tests {
     #[test]
     fn an_image_needs_credentials_that_have_pulled_it() {
         let dir = tempfile::tempdir().expect("a directory");
-        let pulls = pulls(&dir, Verification::NeverVerifyPreloadedImages);
-        let demanded = |image, id| pulls.required_proofs(image, &found(id));
-        let pull = pulls.begin(IMAGE, &[found("preloaded")], Timestamp::UNIX_EPOCH).expect("noted");
+        let pulls = pulls(&dir, ImagePullVerification::NeverVerifyPreloadedImages);
+        let demanded = |image, id| pulls.required_credential_ids(image, &found(id));
+        let pull = pulls.record_intent(IMAGE, &[found("preloaded")], Timestamp::UNIX_EPOCH).expect("noted");
         assert_eq!((demanded(IMAGE, "preloaded"), demanded("sha256:new", "new")), (None, Some(vec![])));
-        pulls.add_proofs(IMAGE, "new", &["mine".into()]).and_then(|()| pulls.end(&pull)).expect("noted");
+        pulls
+            .add_credential_ids(IMAGE, "new", &["mine".into()])
+            .and_then(|()| pulls.remove_intent(&pull))
+            .expect("noted");
         assert_eq!(demanded("example.com/team/app@sha256:1", "new"), Some(vec!["mine".into()]));
         assert_eq!((demanded("sha256:new", "new"), demanded(IMAGE, "loaded later")), (Some(vec![]), None));
-        pulls.add_proofs(IMAGE, "new", &[ANY_POD.into()]).expect("noted");
+        pulls.add_credential_ids(IMAGE, "new", &[ANY_POD.into()]).expect("noted");
         assert_eq!(demanded(IMAGE, "new"), None);
     }
 
@@ -183,9 +186,9 @@ mod tests {
         let dir = tempfile::tempdir().expect("a directory");
         let is_free = |policy| {
             [IMAGE, "example.com/teams/app"]
-                .map(|image| pulls(&dir, policy).required_proofs(image, &found("a")).is_none())
+                .map(|image| pulls(&dir, policy).required_credential_ids(image, &found("a")).is_none())
         };
-        assert_eq!(is_free(Verification::NeverVerifyAllowlistedImages), [true, false]);
-        assert_eq!(is_free(Verification::AlwaysVerify), [false, false]);
+        assert_eq!(is_free(ImagePullVerification::NeverVerifyAllowlistedImages), [true, false]);
+        assert_eq!(is_free(ImagePullVerification::AlwaysVerify), [false, false]);
     }
 }

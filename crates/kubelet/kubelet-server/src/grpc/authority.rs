@@ -17,7 +17,7 @@ const END_HEADERS: u8 = 4;
 const AUTHORITY: usize = 1;
 
 /// Copies a client's frames until it disconnects. Headers with padding, priority or continuations are not changed.
-pub async fn copy(mut from: OwnedReadHalf, mut to: DuplexStream) -> io::Result<()> {
+pub async fn copy_rewriting_authority(mut from: OwnedReadHalf, mut to: DuplexStream) -> io::Result<()> {
     let mut preface = [0; PREFACE_BYTES];
     from.read_exact(&mut preface).await?;
     to.write_all(&preface).await?;
@@ -40,7 +40,7 @@ pub async fn copy(mut from: OwnedReadHalf, mut to: DuplexStream) -> io::Result<(
 }
 
 /// Reads an HPACK integer whose first byte holds the bits of `prefix`.
-fn integer(input: &mut &[u8], prefix: u8) -> Option<usize> {
+fn read_hpack_integer(input: &mut &[u8], prefix: u8) -> Option<usize> {
     let mut value = usize::from(input.split_off_first()? & prefix);
     if value < usize::from(prefix) {
         return Some(value);
@@ -56,7 +56,7 @@ fn integer(input: &mut &[u8], prefix: u8) -> Option<usize> {
 }
 
 fn string<'a>(input: &mut &'a [u8]) -> Option<&'a [u8]> {
-    let length = integer(input, 0x7f)?;
+    let length = read_hpack_integer(input, 0x7f)?;
     input.split_off(..length)
 }
 
@@ -70,7 +70,7 @@ fn rewrite(block: &[u8]) -> Option<Vec<u8>> {
             0x20..0x40 => (0x1f, false),
             0..0x20 => (0x0f, true),
         };
-        let index = integer(&mut rest, prefix)?;
+        let index = read_hpack_integer(&mut rest, prefix)?;
         if is_literal {
             let is_authority = if index == 0 { string(&mut rest)? == b":authority" } else { index == AUTHORITY };
             let before = &block[..block.len() - rest.len()];

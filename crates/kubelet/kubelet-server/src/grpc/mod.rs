@@ -23,7 +23,7 @@ use tokio::net::{UnixListener, UnixStream};
 use tokio::sync::Semaphore;
 use tonic::Status;
 
-use crate::body::{Body, from_frames, page};
+use crate::body::{Body, content_response, from_frames};
 
 const MAX_CONNECTIONS: usize = 256;
 const MAX_REQUEST_BYTES: usize = 4096;
@@ -71,7 +71,7 @@ async fn serve(service: Arc<dyn Service>, socket: UnixStream) {
     });
     let io = TokioIo::new(tokio::io::join(rewritten, outgoing));
     let connection = http2::Builder::new(TokioExecutor::new()).serve_connection(io, service);
-    tokio::select! { _ = connection => {}, _ = authority::copy(incoming, pipe) => {} }
+    tokio::select! { _ = connection => {}, _ = authority::copy_rewriting_authority(incoming, pipe) => {} }
 }
 
 async fn call(service: Arc<dyn Service>, request: Request<Incoming>) -> tonic::Result<Response<Body>> {
@@ -95,5 +95,5 @@ pub fn streaming(messages: impl Stream<Item = Vec<u8>> + Send + 'static) -> Resp
     let frame = |message: Vec<u8>| [&[0], &(message.len() as u32).to_be_bytes()[..], &message].concat();
     let frames = messages.map(move |message| Frame::data(frame(message).into()));
     let body = from_frames(frames.chain(stream::iter([Frame::trailers(trailers)])));
-    page(StatusCode::OK, "application/grpc", "").map(|_| body)
+    content_response(StatusCode::OK, "application/grpc", "").map(|_| body)
 }

@@ -23,7 +23,7 @@ impl Swap {
     pub fn of_cgroup(read: &dyn Fn(&str) -> Option<String>) -> Option<Self> {
         let number = |file| read(file)?.trim().parse().ok();
         let usage = number("memory.swap.current")
-            .or_else(|| Some(kernel::field(&read("memory.stat")?, "total_swap")? as u64))?;
+            .or_else(|| Some(kernel::cgroup_field(&read("memory.stat")?, "total_swap")? as u64))?;
         Some(Self { usage, limit: number("memory.swap.max") })
     }
 }
@@ -47,7 +47,7 @@ impl CgroupCounters {
             Some(v1) => (v1, "", TICKS_PER_SECOND, "memory.max_usage_in_bytes"),
             None => (read("cpu", "cpu.stat").unwrap_or_default(), "_usec", 1e6, "memory.peak"),
         };
-        let seconds = |mode| Some(kernel::field(&times, &format!("{mode}{suffix}"))? / per_second);
+        let seconds = |mode| Some(kernel::cgroup_field(&times, &format!("{mode}{suffix}"))? / per_second);
         Self {
             user_seconds: seconds("user"),
             system_seconds: seconds("system"),
@@ -115,13 +115,13 @@ pub fn device_path(number: &str) -> Option<String> {
 /// `PSIStats` of the summary API: how long some or all tasks waited for a resource.
 #[derive(Debug, PartialEq, Serialize)]
 pub struct Pressure {
-    pub some: Stall,
-    pub full: Stall,
+    pub some: StallStats,
+    pub full: StallStats,
 }
 
 /// Percentages of the last 10, 60 and 300 seconds, and the total in microseconds.
 #[derive(Debug, Default, PartialEq, Serialize)]
-pub struct Stall {
+pub struct StallStats {
     avg10: f64,
     avg60: f64,
     avg300: f64,
@@ -137,7 +137,7 @@ impl Pressure {
             let line = text.lines().find_map(|line| line.strip_prefix(kind))?;
             let field = |key: &str| line.split(' ').find_map(|word| word.strip_prefix(key));
             let [avg10, avg60, avg300] = ["avg10=", "avg60=", "avg300="].map(|key| field(key)?.parse().ok());
-            Some(Stall { avg10: avg10?, avg60: avg60?, avg300: avg300?, total: field("total=")?.parse().ok()? })
+            Some(StallStats { avg10: avg10?, avg60: avg60?, avg300: avg300?, total: field("total=")?.parse().ok()? })
         };
         Some(Self { some: stall("some")?, full: stall("full").unwrap_or_default() })
     }
@@ -196,8 +196,8 @@ mod tests {
     #[test]
     fn pressure_needs_a_complete_line() {
         let line = "some avg10=1.50 avg60=2.00 avg300=3.00 total=4";
-        let some = Stall { avg10: 1.5, avg60: 2.0, avg300: 3.0, total: 4 };
-        assert_eq!(Pressure::parse(line), Some(Pressure { some, full: Stall::default() }));
+        let some = StallStats { avg10: 1.5, avg60: 2.0, avg300: 3.0, total: 4 };
+        assert_eq!(Pressure::parse(line), Some(Pressure { some, full: StallStats::default() }));
         assert!((0..line.len()).all(|end| Pressure::parse(&line[..end]).is_none()));
     }
 }

@@ -34,7 +34,7 @@ pub(crate) struct Network {
 
 impl Network {
     /// Reads the counters of a process's network namespace. `process` is a PID or `self`.
-    pub fn of(process: &str) -> Option<Network> {
+    pub fn of_process(process: &str) -> Option<Network> {
         let interfaces = interfaces(&std::fs::read_to_string(format!("/proc/{process}/net/dev")).ok()?);
         let default = interfaces.iter().find(|interface| interface.name == "eth0").cloned();
         Some(Network { time: Timestamp::now(), default, interfaces })
@@ -75,7 +75,7 @@ pub(crate) struct Throttling {
 impl Throttling {
     /// Parses `cpu.stat` of cgroups v1 or v2. Returns `None` if there is no CPU limit.
     pub fn parse(stat: &str) -> Option<Throttling> {
-        let field = |name| field(stat, name);
+        let field = |name| cgroup_field(stat, name);
         Some(Throttling {
             periods: field("nr_periods").filter(|periods| *periods > 0.0)?,
             throttled_periods: field("nr_throttled")?,
@@ -87,7 +87,7 @@ impl Throttling {
 }
 
 /// Returns the value of a `NAME VALUE` line in a cgroup file.
-pub(crate) fn field(lines: &str, name: &str) -> Option<f64> {
+pub(crate) fn cgroup_field(lines: &str, name: &str) -> Option<f64> {
     lines.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(' ')?.parse().ok())
 }
 

@@ -50,7 +50,7 @@ pub(crate) struct ContainerSample {
     pub stats: ContainerStats,
 }
 
-pub(crate) async fn running(cri: &cri::Client, cgroups: &Cgroups, pods: &Pods) -> cri::Result<Vec<RunningPod>> {
+pub(crate) async fn running_pods(cri: &cri::Client, cgroups: &Cgroups, pods: &Pods) -> cri::Result<Vec<RunningPod>> {
     let listed = cri.list_container_stats(ListContainerStatsRequest::default()).await?.stats;
     let by_id = |stats: ContainerStats| stats.cpu.and(Some((stats.attributes.as_ref()?.id.clone(), stats)));
     let mut stats: HashMap<String, ContainerStats> = listed.into_iter().filter_map(by_id).collect();
@@ -93,7 +93,9 @@ impl RunningPod {
         let ids = std::iter::once(&self.sandbox.as_ref()?.id).chain(containers);
         // crun moves the processes into a child cgroup.
         let mut files = ids.flat_map(|id| [(id, "cgroup.procs"), (id, "container/cgroup.procs")]);
-        files.find_map(|(id, file)| Network::of(deps.cgroups().read(&self.pod, id, "memory", file)?.lines().next()?))
+        files.find_map(|(id, file)| {
+            Network::of_process(deps.cgroups().read(&self.pod, id, "memory", file)?.lines().next()?)
+        })
     }
 
     /// Returns a container's memory cgroup counters as `NAME VALUE` lines.

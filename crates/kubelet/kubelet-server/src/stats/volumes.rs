@@ -5,7 +5,7 @@ use std::sync::Arc;
 use k8s_openapi::api::core::v1::{Pod, Volume};
 use kubelet_pods::entry::PodEntry;
 use kubelet_volumes::disk::Disk;
-use kubelet_volumes::usage_cache::{directory, on_detached_thread};
+use kubelet_volumes::usage_cache::{directory_usage, on_detached_thread};
 use kubelet_volumes::{csi, projection, volume};
 use podsync::pod as spec;
 use serde::Serialize;
@@ -46,7 +46,7 @@ async fn measure_volume(
     volume: &Volume,
 ) -> Option<VolumeStats> {
     let path = entry.volumes.lock().as_ref()?.path(&volume.name)?.to_owned();
-    let is_directory = volume.empty_dir.is_some() || projection::of(volume).is_some();
+    let is_directory = volume.empty_dir.is_some() || projection::projection_of(volume).is_some();
     let has_driver = !is_directory && csi::published_path(volume, &deps.settings().pod_dir(&entry.uid)).is_some();
     let (deps, uid, name) = (deps.clone(), entry.uid.clone(), volume.name.clone());
     let measure = async move {
@@ -54,7 +54,7 @@ async fn measure_volume(
             return Disk::from_csi_usage(&csi::usage(deps.settings(), deps.plugins(), &uid, &name).await?);
         }
         // A `hostPath` or `local` PV reports the usage of its whole file system.
-        if is_directory { directory(path).await } else { on_detached_thread(move || Disk::at(&path)).await }
+        if is_directory { directory_usage(path).await } else { on_detached_thread(move || Disk::at(&path)).await }
     };
     let namespace = spec::namespace(pod).to_owned();
     let on_disk = volume.empty_dir.as_ref().is_some_and(|dir| dir.medium.as_deref().unwrap_or_default().is_empty());

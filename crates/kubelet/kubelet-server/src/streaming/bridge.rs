@@ -43,10 +43,10 @@ impl Subprotocol {
     }
 
     /// Encodes a message to the client. Returns `None` for a success that the subprotocol does not report.
-    fn write(self, channel: u8, data: &[u8]) -> Option<Message> {
+    fn encode(self, channel: u8, data: &[u8]) -> Option<Message> {
         let old;
         let data = if channel == ERROR && !self.reports_success {
-            old = failure(data)?;
+            old = failure_message(data)?;
             old.as_bytes()
         } else {
             data
@@ -59,7 +59,7 @@ impl Subprotocol {
     }
 
     /// Decodes a client's message into its channel number followed by the data.
-    fn read(self, message: Message) -> Option<Bytes> {
+    fn decode(self, message: Message) -> Option<Bytes> {
         match message {
             Message::Binary(bytes) => Some(bytes),
             Message::Text(text) if self.is_base64 => {
@@ -75,7 +75,7 @@ impl Subprotocol {
 }
 
 /// Returns the message of a Status, unless it is a success.
-fn failure(status: &[u8]) -> Option<String> {
+fn failure_message(status: &[u8]) -> Option<String> {
     let status: serde_json::Value = serde_json::from_slice(status).ok()?;
     (status["status"] != "Success").then(|| status["message"].as_str().unwrap_or_default().to_owned())
 }
@@ -90,14 +90,14 @@ const CLOSE: u8 = 255;
 const MAX_FRAME_BYTES: usize = 32 << 10;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct Streams {
+pub(crate) struct RequestedStreams {
     pub stdin: bool,
     pub stdout: bool,
     pub stderr: bool,
     pub tty: bool,
 }
 
-impl Streams {
+impl RequestedStreams {
     /// Returns the channels and their stream types, in the order in which clients open them.
     fn channels(self) -> Vec<(u8, &'static str)> {
         let all = [
@@ -115,7 +115,7 @@ impl Streams {
 const MAX_PENDING_PINGS: usize = 16;
 
 /// How much output is discarded after the client has left, before the process loses its streams.
-const MAX_DISCARDED: u64 = 64 << 20;
+const MAX_DISCARDED_BYTES: u64 = 64 << 20;
 
 /// Why no more output is sent to the client.
 enum OutputEnd {
@@ -129,7 +129,7 @@ enum OutputEnd {
 pub(crate) async fn run<A: Connection, B: Connection>(
     client: WebSocketStream<A>,
     runtime: B,
-    streams: Streams,
+    streams: RequestedStreams,
     subprotocol: Subprotocol,
 ) -> anyhow::Result<()> {
     let (mut reader, mut writer) = tokio::io::split(runtime);
@@ -143,9 +143,9 @@ pub(crate) async fn run<A: Connection, B: Connection>(
     }
     let (pings, pending_pings) = mpsc::channel(MAX_PENDING_PINGS);
     let (result, has_pending_input) = {
-        let inbound = inbound(&mut source, &mut writer, &ids, pending_pings, subprotocol);
+        let inbound = forward_input(&mut source, &mut writer, &ids, pending_pings, subprotocol);
         let outbound = async {
-            let result = outbound(&mut reader, &mut sink, &ids, pings, subprotocol).await;
+            let result = forward_output(&mut reader, &mut sink, &ids, pings, subprotocol).await;
             close(&mut sink, result.is_ok()).await;
             result
         };
@@ -174,13 +174,13 @@ pub(crate) async fn run<A: Connection, B: Connection>(
 /// Keeps the runtime's connection working until the process has ended. The runtime drops queued input as soon as it
 /// fails to write anything, even its reply to the opening of a stream.
 async fn discard_output(runtime: impl AsyncRead + Unpin) {
-    let (mut output, mut sink) = (runtime.take(MAX_DISCARDED), tokio::io::sink());
+    let (mut output, mut sink) = (runtime.take(MAX_DISCARDED_BYTES), tokio::io::sink());
     let _ = tokio::time::timeout(DRAIN_TIMEOUT, tokio::io::copy(&mut output, &mut sink)).await;
 }
 
 /// Forwards the client's input and answers the runtime's pings until the client leaves, then closes stdin.
 /// Returns whether there was any input. If the runtime stops reading, input is dropped so that output can continue.
-async fn inbound<A: Connection, B: Connection>(
+async fn forward_input<A: Connection, B: Connection>(
     source: &mut SplitStream<WebSocketStream<A>>,
     writer: &mut WriteHalf<B>,
     ids: &BTreeMap<u8, u32>,
@@ -194,9 +194,9 @@ async fn inbound<A: Connection, B: Connection>(
             message = source.next() => match message {
                 Some(Ok(Message::Close(_)) | Err(_)) | None => break,
                 Some(Ok(message)) => {
-                    let message = subprotocol.read(message).unwrap_or_default();
+                    let message = subprotocol.decode(message).unwrap_or_default();
                     has_input |= message.first() == Some(&STDIN) && ids.contains_key(&STDIN);
-                    frames(&message, ids)
+                    to_spdy_frames(&message, ids)
                 }
             },
         };
@@ -204,26 +204,26 @@ async fn inbound<A: Connection, B: Connection>(
             is_writable = is_writable && writer.write_all(&frame).await.is_ok();
         }
     }
-    for frame in frames(&[CLOSE, STDIN], ids) {
+    for frame in to_spdy_frames(&[CLOSE, STDIN], ids) {
         is_writable = is_writable && writer.write_all(&frame).await.is_ok();
     }
     has_input && is_writable
 }
 
-fn frames(message: &[u8], ids: &BTreeMap<u8, u32>) -> Vec<Bytes> {
+fn to_spdy_frames(message: &[u8], ids: &BTreeMap<u8, u32>) -> Vec<Bytes> {
     let id = |channel: &u8| ids.get(channel).copied();
     match message.split_first() {
-        Some((&CLOSE, [closed])) => id(closed).map(|id| spdy::data(id, &[], true)).into_iter().collect(),
+        Some((&CLOSE, [closed])) => id(closed).map(|id| spdy::data_frame(id, &[], true)).into_iter().collect(),
         Some((channel @ &(STDIN | RESIZE), payload)) => {
             let Some(id) = id(channel) else { return Vec::new() };
-            payload.chunks(MAX_FRAME_BYTES).map(|chunk| spdy::data(id, chunk, false)).collect()
+            payload.chunks(MAX_FRAME_BYTES).map(|chunk| spdy::data_frame(id, chunk, false)).collect()
         }
         _ => Vec::new(),
     }
 }
 
 /// Forwards the process's output until all of its streams have ended or the client is gone.
-async fn outbound<A: Connection, B: Connection>(
+async fn forward_output<A: Connection, B: Connection>(
     reader: &mut ReadHalf<B>,
     sink: &mut SplitSink<WebSocketStream<A>, Message>,
     ids: &BTreeMap<u8, u32>,
@@ -238,7 +238,7 @@ async fn outbound<A: Connection, B: Connection>(
             match frame {
                 Frame::Data { stream, data, fin } => {
                     let Some(channel) = channels.get(&stream) else { continue };
-                    if let Some(message) = subprotocol.write(*channel, &data).filter(|_| !data.is_empty())
+                    if let Some(message) = subprotocol.encode(*channel, &data).filter(|_| !data.is_empty())
                         && sink.send(message).await.is_err()
                     {
                         return Ok(OutputEnd::ClientGone);
@@ -280,13 +280,13 @@ mod tests {
 
     use super::*;
 
-    const ALL: Streams = Streams { stdin: true, stdout: true, stderr: false, tty: false };
+    const ALL: RequestedStreams = RequestedStreams { stdin: true, stdout: true, stderr: false, tty: false };
 
     #[test]
     fn each_subprotocol_encodes_messages() {
         let failed = br#"{"status":"Failure","message":"exit 3"}"#;
         let check = |protocol: Option<&str>, channel: u8, data: &[u8], expected: Option<Message>| {
-            assert_eq!(Subprotocol::of(protocol).write(channel, data), expected, "{protocol:?}");
+            assert_eq!(Subprotocol::of(protocol).encode(channel, data), expected, "{protocol:?}");
         };
         check(Some("channel.k8s.io"), STDOUT, b"a", Some(Message::binary(vec![STDOUT, b'a'])));
         check(Some("base64.channel.k8s.io"), STDOUT, b"a", Some(Message::text("1YQ==")));
@@ -294,8 +294,8 @@ mod tests {
         check(Some("channel.k8s.io"), ERROR, failed, Some(Message::binary(b"\x03exit 3".to_vec())));
         check(Some(V4), ERROR, failed, Some(Message::binary([b"\x03", &failed[..]].concat())));
         let subprotocol = Subprotocol::of(Some("v4.base64.channel.k8s.io"));
-        assert_eq!(subprotocol.read(Message::text("0YQ==")).as_deref(), Some(&[STDIN, b'a'][..]));
-        assert_eq!((subprotocol.read(Message::text("")), subprotocol.read(Message::text("x"))), (None, None));
+        assert_eq!(subprotocol.decode(Message::text("0YQ==")).as_deref(), Some(&[STDIN, b'a'][..]));
+        assert_eq!((subprotocol.decode(Message::text("")), subprotocol.decode(Message::text("x"))), (None, None));
     }
 
     /// A runtime that accepts the opening of streams but reads no input, and writes output once input has arrived.
@@ -349,7 +349,7 @@ mod tests {
         let server = WebSocketStream::from_raw_socket(server, Role::Server, None).await;
         let client = WebSocketStream::from_raw_socket(client, Role::Client, None).await;
         let (stdout, error) = (5, 1);
-        let says = [spdy::data(stdout, b"out", true), spdy::data(error, b"status", true)].concat();
+        let says = [spdy::data_frame(stdout, b"out", true), spdy::data_frame(error, b"status", true)].concat();
         let runtime = StalledRuntime { opened: ALL.channels().len(), says, refused: false, waiting: None };
         let (mut sink, source) = client.split();
         let client = async {
@@ -371,7 +371,7 @@ mod tests {
         let (mut decoder, mut input) = (Decoder::default(), Vec::new());
         tokio::time::sleep(DRAIN_TIMEOUT / 2).await;
         loop {
-            connection.write_all(&spdy::data(stdout, b"progress", false)).await.expect("output is still read");
+            connection.write_all(&spdy::data_frame(stdout, b"progress", false)).await.expect("output is still read");
             assert_ne!(connection.read_buf(decoder.buffer()).await.expect("input"), 0, "stdin was not closed");
             while let Some(frame) = decoder.next_frame().expect("valid frames") {
                 let Frame::Data { stream, data, fin } = frame else { continue };
@@ -426,6 +426,6 @@ mod tests {
 
     #[test]
     fn input_may_come_as_text() {
-        assert_eq!(Subprotocol::of(Some(V4)).read(Message::text("\0a")).as_deref(), Some(&[STDIN, b'a'][..]));
+        assert_eq!(Subprotocol::of(Some(V4)).decode(Message::text("\0a")).as_deref(), Some(&[STDIN, b'a'][..]));
     }
 }

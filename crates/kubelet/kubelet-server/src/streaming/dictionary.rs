@@ -15,7 +15,7 @@ const WORDS: [&str; 65] = [
 ];
 
 /// What follows the length-prefixed words, as one run of text.
-const TAIL: &str = concat!(
+const DICTIONARY_SUFFIX: &str = concat!(
     "100101201202205206300302303304305306307402405406407408409410411412413414415416417502504505",
     "203 Non-Authoritative Information",
     "204 No Content",
@@ -41,7 +41,7 @@ pub fn dictionary() -> Vec<u8> {
         bytes.extend(length.to_be_bytes());
         bytes.extend(word.as_bytes());
     }
-    bytes.extend(TAIL.as_bytes());
+    bytes.extend(DICTIONARY_SUFFIX.as_bytes());
     bytes
 }
 

@@ -68,7 +68,7 @@ impl Default for Encoder {
     }
 }
 
-fn control(kind: u16, flags: u8, body: &[u8]) -> Bytes {
+fn control_frame(kind: u16, flags: u8, body: &[u8]) -> Bytes {
     let mut frame = BytesMut::with_capacity(8 + body.len());
     frame.put_u16(0x8000 | VERSION);
     frame.put_u16(kind);
@@ -84,11 +84,11 @@ impl Encoder {
         body.put_u32(stream);
         body.put_u32(0);
         body.put_u16(0);
-        body.put_slice(&self.block(headers));
-        control(1, if fin { FLAG_FIN } else { 0 }, &body)
+        body.put_slice(&self.compress_headers(headers));
+        control_frame(1, if fin { FLAG_FIN } else { 0 }, &body)
     }
 
-    fn block(&mut self, headers: &[(&str, &str)]) -> Vec<u8> {
+    fn compress_headers(&mut self, headers: &[(&str, &str)]) -> Vec<u8> {
         let length = |text: &str| u32::try_from(text.len()).expect("headers are short");
         let mut plain = BytesMut::new();
         plain.put_u32(u32::try_from(headers.len()).expect("headers are few"));
@@ -105,7 +105,7 @@ impl Encoder {
     }
 }
 
-pub fn data(stream: u32, payload: &[u8], fin: bool) -> Bytes {
+pub fn data_frame(stream: u32, payload: &[u8], fin: bool) -> Bytes {
     let mut frame = BytesMut::with_capacity(8 + payload.len());
     frame.put_u32(stream & 0x7fff_ffff);
     let length = u32::try_from(payload.len()).expect("callers cut their data to frames");
@@ -115,10 +115,10 @@ pub fn data(stream: u32, payload: &[u8], fin: bool) -> Bytes {
 }
 
 pub(crate) fn ping(id: u32) -> Bytes {
-    control(6, 0, &id.to_be_bytes())
+    control_frame(6, 0, &id.to_be_bytes())
 }
 
-fn text(plain: &mut Bytes) -> Result<String, Error> {
+fn read_header_string(plain: &mut Bytes) -> Result<String, Error> {
     let length = plain.try_get_u32().map_err(|_| Error::Headers)? as usize;
     if plain.len() < length {
         return Err(Error::Headers);
@@ -166,10 +166,10 @@ impl Decoder {
         if version != VERSION {
             return Err(Error::Version(version));
         }
-        self.control(first as u16, fin, body).map(Some)
+        self.decode_control_frame(first as u16, fin, body).map(Some)
     }
 
-    fn control(&mut self, kind: u16, fin: bool, mut body: Bytes) -> Result<Frame, Error> {
+    fn decode_control_frame(&mut self, kind: u16, fin: bool, mut body: Bytes) -> Result<Frame, Error> {
         let stream = |body: &mut Bytes| body.try_get_u32().map(|id| id & 0x7fff_ffff).map_err(|_| Error::Truncated);
         match kind {
             1 => {
@@ -178,27 +178,27 @@ impl Decoder {
                     return Err(Error::Truncated);
                 }
                 body.advance(6);
-                Ok(Frame::SynStream { stream: id, headers: self.block(&body)?, fin })
+                Ok(Frame::SynStream { stream: id, headers: self.decompress_headers(&body)?, fin })
             }
-            2 => Ok(Frame::SynReply { stream: stream(&mut body)?, headers: self.block(&body)?, fin }),
+            2 => Ok(Frame::SynReply { stream: stream(&mut body)?, headers: self.decompress_headers(&body)?, fin }),
             3 => Ok(Frame::Reset { stream: stream(&mut body)?, status: body.try_get_u32().unwrap_or(0) }),
             6 => Ok(Frame::Ping(body.try_get_u32().map_err(|_| Error::Truncated)?)),
             7 => Ok(Frame::GoAway),
             8 => {
                 stream(&mut body)?;
-                self.block(&body)?;
+                self.decompress_headers(&body)?;
                 Ok(Frame::Other(kind))
             }
             other => Ok(Frame::Other(other)),
         }
     }
 
-    fn block(&mut self, compressed: &[u8]) -> Result<Headers, Error> {
+    fn decompress_headers(&mut self, compressed: &[u8]) -> Result<Headers, Error> {
         let mut plain = self.inflate_all(compressed)?;
         let count = plain.try_get_u32().map_err(|_| Error::Headers)?;
         let mut headers = Headers::new();
         for _ in 0..count {
-            headers.push((text(&mut plain)?, text(&mut plain)?));
+            headers.push((read_header_string(&mut plain)?, read_header_string(&mut plain)?));
         }
         Ok(headers)
     }
@@ -236,8 +236,8 @@ mod tests {
         fn syn_reply(&mut self, stream: u32) -> Bytes {
             let mut body = BytesMut::new();
             body.put_u32(stream);
-            body.put_slice(&self.block(&[]));
-            control(2, 0, &body)
+            body.put_slice(&self.compress_headers(&[]));
+            control_frame(2, 0, &body)
         }
     }
 
@@ -264,8 +264,8 @@ mod tests {
 
     #[test]
     fn frames_arrive_in_pieces() {
-        let mut all = data(3, b"hello", false).to_vec();
-        all.extend_from_slice(&data(3, b"", true));
+        let mut all = data_frame(3, b"hello", false).to_vec();
+        all.extend_from_slice(&data_frame(3, b"", true));
         all.extend_from_slice(&ping(2));
         let mut decoder = Decoder::default();
         let mut frames = Vec::new();

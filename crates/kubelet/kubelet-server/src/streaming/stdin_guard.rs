@@ -65,7 +65,7 @@ fn open_reader(prefix: &Path, stream: &str) -> io::Result<File> {
 
 impl OpenFifos {
     /// Lets the output of an exited process end, and then discards its unread input.
-    async fn finish(self) -> io::Result<()> {
+    async fn close_and_drain(self) -> io::Result<()> {
         let prefix = self.prefix.clone();
         // A FIFO reports a hang-up only to readers that have seen a writer.
         let stdout = Receiver::from_file(open_reader(&prefix, "stdout")?)?;
@@ -133,7 +133,7 @@ impl StdinGuard {
             }
         }
         // The FIFOs are missing if containerd has already finished.
-        if let Err(error) = fifos_guard.finish().await {
+        if let Err(error) = fifos_guard.close_and_drain().await {
             tracing::debug!(%error, "did not discard the unread input of an exec process");
         }
     }

@@ -11,7 +11,7 @@ use super::upgrade::{self, Connection};
 const BUFFER_BYTES: usize = 32 << 10;
 
 /// Relays bytes between the WebSocket and the runtime. Message boundaries have no meaning.
-pub async fn websocket<A: Connection, B: Connection>(client: WebSocketStream<A>, runtime: B) {
+pub async fn relay_websocket<A: Connection, B: Connection>(client: WebSocketStream<A>, runtime: B) {
     let (mut sink, mut source) = client.split();
     let (mut reader, mut writer) = tokio::io::split(runtime);
     let inbound = async {
@@ -34,6 +34,6 @@ pub async fn websocket<A: Connection, B: Connection>(client: WebSocketStream<A>,
         }
         let _ = sink.close().await;
     };
-    join::both(inbound, outbound).await;
+    join::run_both_directions(inbound, outbound).await;
     upgrade::close_websocket(sink, source).await;
 }

@@ -17,7 +17,7 @@ use kube::api::{Api, PostParams};
 use kube::runtime::watcher;
 use kubelet_common::blocking;
 use kubelet_common::events::Events;
-use pki::pod_key::{Generated, KeyType};
+use pki::pod_key::{GeneratedKey, KeyType};
 use podsync::pod as spec;
 use tokio::sync::{Semaphore, broadcast, watch};
 use tokio::task::JoinHandle;
@@ -70,19 +70,21 @@ pub(super) struct State {
 }
 
 impl State {
-    pub fn is_settled(&self) -> bool {
+    pub fn is_issued_or_refused(&self) -> bool {
         self.credential.is_some() || self.refusal.is_some()
     }
 
     pub fn result(&self) -> Result<Arc<Credential>> {
         self.credential.clone().ok_or_else(|| match &self.refusal {
-            Some(Refusal { detail, .. }) => format!("PodCertificateRequest was permanently {}: {detail}", self.name()),
+            Some(Refusal { detail, .. }) => {
+                format!("PodCertificateRequest was permanently {}: {detail}", self.metric_label())
+            }
             None => format!("credential bundle is not issued yet: {}", self.progress),
         })
     }
 
     /// Returns the `state` label of `kubelet_podcertificate_states`.
-    pub fn name(&self) -> &'static str {
+    pub fn metric_label(&self) -> &'static str {
         match (&self.refusal, &self.credential, Timestamp::now()) {
             (Some(Refusal { is_denied: true, .. }), ..) => "denied",
             (Some(_), ..) => "failed",
@@ -117,7 +119,7 @@ impl Drop for Handle {
 }
 
 /// Returns the fields of a pod that an [`Issuer`] needs.
-pub(super) fn identity(pod: &Pod) -> Pod {
+pub(super) fn pod_identity_fields(pod: &Pod) -> Pod {
     let ObjectMeta { name, namespace, uid, .. } = pod.metadata.clone();
     let service_account_name = pod.spec.as_ref().and_then(|spec| spec.service_account_name.clone());
     let spec = Some(PodSpec { service_account_name, ..PodSpec::default() });
@@ -142,7 +144,7 @@ fn outcome(request: &PodCertificateRequest) -> Option<Outcome> {
         return Some(refused(format!("reason={:?}, message={:?}", condition.reason, condition.message)));
     }
     let blocks = pki::pem::blocks(status.certificate_chain.as_deref().unwrap_or_default());
-    let chain: String = blocks.iter().map(|block| pki::request::in_pem(&block.der)).collect();
+    let chain: String = blocks.iter().map(|block| pki::request::certificate_pem(&block.der)).collect();
     Some(match (&status.begin_refresh_at, &status.not_after) {
         (Some(refresh), Some(end)) if !chain.is_empty() => {
             Outcome::Issued { chain, refresh_at: refresh.0, expires: end.0 }
@@ -174,7 +176,7 @@ impl Issuer {
     async fn run(self, state: watch::Sender<State>) {
         let mut current = self.inherited_expiry.map(|expires| (Timestamp::now() + OVERDUE_AFTER, expires));
         loop {
-            let obtained = Box::pin(self.obtain(&state));
+            let obtained = Box::pin(self.obtain_certificate(&state));
             let warnings = async {
                 self.warn_when_late(current).await;
                 std::future::pending().await
@@ -206,11 +208,11 @@ impl Issuer {
     }
 
     /// Generates a key, and requests a certificate for it until a signer answers.
-    async fn obtain(&self, state: &watch::Sender<State>) -> Result<Credential, Refusal> {
-        let key = self.generate().await.map_err(|detail| Refusal { is_denied: false, detail })?;
+    async fn obtain_certificate(&self, state: &watch::Sender<State>) -> Result<Credential, Refusal> {
+        let key = self.generate_key().await.map_err(|detail| Refusal { is_denied: false, detail })?;
         let mut pause = FIRST_RETRY;
         loop {
-            let created = timeout(REQUEST_TIMEOUT, self.create(&key.stub_request)).await;
+            let created = timeout(REQUEST_TIMEOUT, self.create_request(&key.stub_request)).await;
             let error = match created.unwrap_or_else(|_| Err("the API server did not answer in time".into())) {
                 Ok(name) => {
                     let subject = format!("PodCertificateRequest {}/{name}", spec::namespace(&self.pod));
@@ -241,7 +243,7 @@ impl Issuer {
         }
     }
 
-    async fn generate(&self) -> Result<Generated> {
+    async fn generate_key(&self) -> Result<GeneratedKey> {
         let name = &self.source.key_type;
         let key_type = KeyType::from_name(name).ok_or_else(|| format!("unknown key type {name:?}"))?;
         let permit = if key_type.is_rsa() { RSA_GENERATION.acquire().await.ok() } else { None };
@@ -250,7 +252,7 @@ impl Issuer {
     }
 
     /// Creates a PodCertificateRequest and returns its name.
-    async fn create(&self, stub: &[u8]) -> Result<String> {
+    async fn create_request(&self, stub: &[u8]) -> Result<String> {
         let (client, pod, namespace) = (&self.client, &self.pod, spec::namespace(&self.pod));
         let account = pod.spec.as_ref().and_then(|spec| spec.service_account_name.as_deref()).unwrap_or("default");
         let account_uid = Api::<ServiceAccount>::namespaced(client.clone(), namespace).get(account).await;
@@ -279,14 +281,14 @@ impl Issuer {
             ..ObjectMeta::default()
         };
         let created = self
-            .requests()
+            .request_api()
             .create(&PostParams::default(), &PodCertificateRequest { metadata, spec, status: None })
             .await;
         let created = created.map_err(|error| format!("failed to create a PodCertificateRequest: {error}"))?;
         Ok(created.metadata.name.unwrap_or_default())
     }
 
-    fn requests(&self) -> Api<PodCertificateRequest> {
+    fn request_api(&self) -> Api<PodCertificateRequest> {
         Api::namespaced(self.client.clone(), spec::namespace(&self.pod))
     }
 
@@ -299,7 +301,7 @@ impl Issuer {
             let deleted = matches!(change, Change::Deleted(_)).then_some(Outcome::Deleted);
             sender.send_replace(outcome(change.object()).or(deleted));
         };
-        let informer = Informer::builder(self.requests(), config).on_change(notify).start(token);
+        let informer = Informer::builder(self.request_api(), config).on_change(notify).start(token);
         loop {
             let has_ended = match timeout(ASSUME_DELETED_AFTER, receiver.changed()).await {
                 Ok(changed) => changed.is_err(),

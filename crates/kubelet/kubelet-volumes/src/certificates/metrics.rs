@@ -9,21 +9,21 @@ use prometheus_client::encoding::{DescriptorEncoder, EncodeMetric as _};
 use prometheus_client::metrics::MetricType;
 use prometheus_client::metrics::gauge::ConstGauge;
 
-use super::Issuances;
+use super::IssuersByPod;
 
-pub(super) struct States(pub Arc<Issuances>);
+pub(super) struct CertificateStateCollector(pub Arc<IssuersByPod>);
 
-impl fmt::Debug for States {
+impl fmt::Debug for CertificateStateCollector {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("States").finish_non_exhaustive()
     }
 }
 
-impl Collector for States {
+impl Collector for CertificateStateCollector {
     fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> fmt::Result {
         let mut counts = BTreeMap::<_, i64>::new();
         for handle in self.0.lock().values().flat_map(BTreeMap::values) {
-            let labels = (daemon::metrics::escaped(&handle.signer_name), handle.state.borrow().name());
+            let labels = (daemon::metrics::escaped(&handle.signer_name), handle.state.borrow().metric_label());
             *counts.entry(labels).or_default() += 1;
         }
         if counts.is_empty() {

@@ -30,13 +30,13 @@ const SETUP_WAIT: Duration = Duration::from_secs(3);
 const CHANGES_CAPACITY: usize = 256;
 
 /// The running issuers by pod UID, then by volume name and index of the source.
-type Issuances = Mutex<BTreeMap<String, BTreeMap<(String, usize), Handle>>>;
+type IssuersByPod = Mutex<BTreeMap<String, BTreeMap<(String, usize), Handle>>>;
 
 /// Watches trust bundles and renews pod certificates for the pods that use them.
 pub struct Certificates {
     api: Option<kube::Client>,
     bundles: TrustBundles,
-    issuances: Arc<Issuances>,
+    issuances: Arc<IssuersByPod>,
     changes: broadcast::Sender<String>,
 }
 
@@ -53,7 +53,7 @@ impl Certificates {
 
     /// Registers `kubelet_podcertificate_states`.
     pub fn register(&self, registry: &mut Registry) {
-        registry.register_collector(Box::new(metrics::States(self.issuances.clone())));
+        registry.register_collector(Box::new(metrics::CertificateStateCollector(self.issuances.clone())));
     }
 
     /// Drops a pod's keys, and stops the requests and watches that only it needed.
@@ -64,7 +64,7 @@ impl Certificates {
 }
 
 /// One attempt to set up or refresh a projected volume.
-pub(crate) struct Setup<'a> {
+pub(crate) struct VolumeSetup<'a> {
     pub certificates: &'a Certificates,
     pub settings: &'a Settings,
     pub events: &'a Events,
@@ -74,18 +74,18 @@ pub(crate) struct Setup<'a> {
     pub published: &'a Path,
 }
 
-impl Setup<'_> {
+impl VolumeSetup<'_> {
     /// Starts all of the volume's certificate requests, so that they run concurrently. Returns when to stop waiting.
-    pub fn start(&self, sources: &[VolumeProjection]) -> Instant {
+    pub fn start_requests(&self, sources: &[VolumeProjection]) -> Instant {
         for (index, source) in sources.iter().enumerate() {
             // An error is reported when the source is read.
-            let _ = source.pod_certificate.as_ref().map(|source| self.issuance(index, source));
+            let _ = source.pod_certificate.as_ref().map(|source| self.subscribe_to_issuer(index, source));
         }
         Instant::now() + SETUP_WAIT
     }
 
     fn client(&self, field: &str, gate: Gate) -> Result<&kube::Client> {
-        if !self.settings.is_on(gate) {
+        if !self.settings.is_gate_enabled(gate) {
             return Err(format!("{field} sources require the kubelet's {} feature gate, which is off", gate.name()));
         }
         self.certificates.api.as_ref().ok_or_else(|| format!("{field} sources are not supported in standalone mode"))
@@ -103,10 +103,10 @@ impl Setup<'_> {
         if !informer.is_synced() {
             return Err("ClusterTrustBundles are not listed yet; check that the API server serves them in v1".into());
         }
-        trust_bundles::contents(source, &informer.list())
+        trust_bundles::merged_pem(source, &informer.list())
     }
 
-    fn issuance(&self, index: usize, source: &PodCertificateProjection) -> Result<issuance::Receiver> {
+    fn subscribe_to_issuer(&self, index: usize, source: &PodCertificateProjection) -> Result<issuance::Receiver> {
         let client = self.client("podCertificate", Gate::PodCertificateRequest)?;
         let start = || {
             let published = self.published_files(source).unwrap_or_default();
@@ -116,7 +116,7 @@ impl Setup<'_> {
                 events: self.events.clone(),
                 changes: self.certificates.changes.clone(),
                 node: self.settings.node_name.clone(),
-                pod: issuance::identity(self.pod),
+                pod: issuance::pod_identity_fields(self.pod),
                 source: source.clone(),
                 inherited_expiry: inherited.map(|facts| facts.not_after),
             })
@@ -129,7 +129,7 @@ impl Setup<'_> {
     /// Returns a source's files from the last setup, if there was one.
     fn published_files<'s>(&self, source: &'s PodCertificateProjection) -> Option<Vec<(&'s str, String)>> {
         let read = |path| std::fs::read_to_string(self.published.join(path)).ok();
-        outputs(source).map(|(path, _)| Some((path, read(path)?))).collect()
+        output_files(source).map(|(path, _)| Some((path, read(path)?))).collect()
     }
 
     /// Returns the paths and contents of a `podCertificate` source.
@@ -139,7 +139,7 @@ impl Setup<'_> {
         source: &'s PodCertificateProjection,
         deadline: Instant,
     ) -> Result<Vec<(&'s str, String)>> {
-        let mut state = self.issuance(index, source)?;
+        let mut state = self.subscribe_to_issuer(index, source)?;
         // After a restart of the kubelet, the old files stay until a new certificate is issued. The volume's other
         // sources are refreshed meanwhile.
         if state.borrow().credential.is_none()
@@ -147,17 +147,17 @@ impl Setup<'_> {
         {
             return Ok(files);
         }
-        let _ = timeout_at(deadline, state.wait_for(issuance::State::is_settled).map(drop)).await;
+        let _ = timeout_at(deadline, state.wait_for(issuance::State::is_issued_or_refused).map(drop)).await;
         let credential = state.borrow().result()?;
-        Ok(outputs(source).map(|(path, contents)| (path, contents(&credential))).collect())
+        Ok(output_files(source).map(|(path, contents)| (path, contents(&credential))).collect())
     }
 }
 
-type Contents = fn(&Credential) -> String;
+type RenderCredential = fn(&Credential) -> String;
 
 /// Returns each path that a source sets, with the function that computes its contents.
-fn outputs(source: &PodCertificateProjection) -> impl Iterator<Item = (&str, Contents)> {
-    let all: [(_, Contents); 3] = [
+fn output_files(source: &PodCertificateProjection) -> impl Iterator<Item = (&str, RenderCredential)> {
+    let all: [(_, RenderCredential); 3] = [
         (&source.credential_bundle_path, |of| format!("{}{}", of.key, of.chain)),
         (&source.key_path, |of| of.key.clone()),
         (&source.certificate_chain_path, |of| of.chain.clone()),

@@ -15,12 +15,12 @@ use tokio::sync::broadcast;
 use crate::volume::Result;
 
 pub(super) struct TrustBundles {
-    shared: Arc<Mutex<Shared>>,
+    shared: Arc<Mutex<BundleWatchState>>,
     changes: broadcast::Sender<String>,
 }
 
 #[derive(Default)]
-struct Shared {
+struct BundleWatchState {
     /// The sources that have been read, by pod UID.
     users: BTreeMap<String, Vec<Source>>,
     watch: Option<(Informer<ClusterTrustBundle>, CancellationToken)>,
@@ -82,13 +82,13 @@ fn selects(source: &Source, bundle: &ClusterTrustBundle) -> bool {
 
 /// Returns the certificates of the selected bundles, without duplicates or comments. They are sorted, so that the file
 /// changes only when the set does.
-pub(crate) fn contents(source: &Source, bundles: &[Arc<ClusterTrustBundle>]) -> Result<String> {
+pub(crate) fn merged_pem(source: &Source, bundles: &[Arc<ClusterTrustBundle>]) -> Result<String> {
     let selected = bundles.iter().filter(|bundle| selects(source, bundle));
     let blocks = selected.flat_map(|bundle| pki::pem::blocks(&bundle.spec.trust_bundle));
     let anchors: BTreeSet<_> = blocks.filter(|block| block.label == "CERTIFICATE").map(|block| block.der).collect();
     match &source.name {
         _ if !anchors.is_empty() || source.optional == Some(true) => {
-            Ok(anchors.iter().map(|der| pki::request::in_pem(der)).collect())
+            Ok(anchors.iter().map(|der| pki::request::certificate_pem(der)).collect())
         }
         Some(name) => Err(format!("while getting ClusterTrustBundle: clustertrustbundle {name:?} not found")),
         None => Err("combination of signerName and labelSelector matched zero ClusterTrustBundles".into()),

@@ -18,7 +18,7 @@ use podsync::{pod as spec, quantity};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
-use super::{CALL_TIMEOUT, CsiDeps, Result, Source, VolumeState, is_final_error, path_text, source};
+use super::{CALL_TIMEOUT, CsiDeps, CsiSource, Result, VolumeState, is_final_error, path_text, source};
 
 /// The condition of a PVC that waits for node expansion.
 const RESIZE_PENDING: &str = "FileSystemResizePending";
@@ -28,47 +28,47 @@ const EXPANSION_NOT_REQUIRED: &str = "volume.kubernetes.io/node-expansion-not-re
 
 /// The size of a `ReadWriteMany` volume on this node. The PVC's status only shows that one node has expanded it.
 #[derive(Deserialize, Serialize)]
-struct NodeSize(i64);
+struct SizeOnNode(i64);
 
-impl Checkpoint for NodeSize {
+impl Checkpoint for SizeOnNode {
     const FOLDER: &str = "volume-sizes";
 }
 
-impl NodeSize {
-    fn name(source: &Source) -> String {
-        source::hash(&format!("{}^{}", source.driver, source.handle))
+impl SizeOnNode {
+    fn checkpoint_name(source: &CsiSource) -> String {
+        source::sha256_hex(&format!("{}^{}", source.driver, source.handle))
     }
 
-    fn of_pod(source: &Source, pod_dir: &Path) -> Option<i64> {
-        checkpoint::read(pod_dir, &Self::name(source)).map(|Self(bytes)| bytes)
+    fn of_pod(source: &CsiSource, pod_dir: &Path) -> Option<i64> {
+        checkpoint::read(pod_dir, &Self::checkpoint_name(source)).map(|Self(bytes)| bytes)
     }
 
     /// Returns the largest size that this pod or another on the node has recorded.
-    fn of_node(source: &Source, pod_dir: &Path) -> Option<i64> {
+    fn of_node(source: &CsiSource, pod_dir: &Path) -> Option<i64> {
         pod_dir.parent()?.read_dir().ok()?.flatten().filter_map(|pod| Self::of_pod(source, &pod.path())).max()
     }
 
-    fn record(self, source: &Source, pod_dir: &Path) {
-        if let Err(error) = checkpoint::write(pod_dir, &Self::name(source), &self) {
+    fn record(self, source: &CsiSource, pod_dir: &Path) {
+        if let Err(error) = checkpoint::write(pod_dir, &Self::checkpoint_name(source), &self) {
             tracing::warn!(error, volume = source.name, "failed to checkpoint volume size");
         }
     }
 }
 
 /// Returns the PVC's capacity in bytes, if every node has to expand the volume.
-fn shared_capacity(source: &Source) -> Option<i64> {
+fn shared_capacity(source: &CsiSource) -> Option<i64> {
     let (claim, _) = source.claim.as_deref().filter(|_| !source.read_only)?;
     let is_shared = claim.spec.as_ref()?.access_modes.iter().flatten().any(|mode| mode == "ReadWriteMany");
     let is_exempt = claim.metadata.annotations.as_ref().is_some_and(|all| all.contains_key(EXPANSION_NOT_REQUIRED));
     claim.status.as_ref()?.capacity.as_ref()?.get("storage").filter(|_| is_shared && !is_exempt).map(quantity::value)
 }
 
-fn state(claim: &PersistentVolumeClaim) -> Option<&str> {
+fn resize_status(claim: &PersistentVolumeClaim) -> Option<&str> {
     claim.status.as_ref()?.allocated_resource_statuses.as_ref()?.get("storage").map(String::as_str)
 }
 
 /// Whether the user has lowered the request below the size that is being tried, to recover from a failure.
-fn is_lowered(claim: &PersistentVolumeClaim) -> bool {
+fn is_request_lowered(claim: &PersistentVolumeClaim) -> bool {
     let request = claim.spec.as_ref().and_then(|spec| spec.resources.as_ref()?.requests.as_ref()?.get("storage"));
     let tried = claim.status.as_ref().and_then(|status| status.allocated_resources.as_ref()?.get("storage"));
     request.zip(tried).is_some_and(|(request, tried)| quantity::value(request) < quantity::value(tried))
@@ -77,7 +77,7 @@ fn is_lowered(claim: &PersistentVolumeClaim) -> bool {
 /// Returns the PV's size if the PVC waits for this node to grow its file system to it.
 pub(crate) fn pending_size<'v>(claim: &PersistentVolumeClaim, volume: &'v PersistentVolume) -> Option<&'v Quantity> {
     let (status, size) = (claim.status.as_ref()?, volume.spec.as_ref()?.capacity.as_ref()?.get("storage")?);
-    let is_waiting_for_node = match state(claim) {
+    let is_waiting_for_node = match resize_status(claim) {
         Some(state) => matches!(state, "NodeResizePending" | "NodeResizeInProgress"),
         None => status.conditions.iter().flatten().any(|condition| condition.type_ == RESIZE_PENDING),
     };
@@ -86,16 +86,16 @@ pub(crate) fn pending_size<'v>(claim: &PersistentVolumeClaim, volume: &'v Persis
 }
 
 /// Whether [`expand_if_needed`] has to expand the volume or record its size.
-pub(super) fn is_needed(source: &Source, pod_dir: &Path) -> bool {
+pub(super) fn is_needed(source: &CsiSource, pod_dir: &Path) -> bool {
     source.claim.as_deref().is_some_and(|(claim, volume)| pending_size(claim, volume).is_some())
-        || shared_capacity(source).is_some_and(|bytes| NodeSize::of_pod(source, pod_dir) < Some(bytes))
+        || shared_capacity(source).is_some_and(|bytes| SizeOnNode::of_pod(source, pod_dir) < Some(bytes))
 }
 
 /// Expands a published volume if necessary. A failure becomes an event, and does not block the pod.
 pub(super) async fn expand_if_needed(
     deps: &dyn CsiDeps,
     pod: &Pod,
-    source: &Source,
+    source: &CsiSource,
     driver: &CsiDriver,
     state: &VolumeState,
 ) {
@@ -104,7 +104,7 @@ pub(super) async fn expand_if_needed(
         return;
     }
     if !driver.capabilities.contains(&NodeCapability::ExpandVolume) {
-        return shared_capacity(source).into_iter().for_each(|bytes| NodeSize(bytes).record(source, &pod_dir));
+        return shared_capacity(source).into_iter().for_each(|bytes| SizeOnNode(bytes).record(source, &pod_dir));
     }
     let grow = |required_bytes| -> BoxFuture<'_, Result<()>> {
         Box::pin(async move {
@@ -114,7 +114,7 @@ pub(super) async fn expand_if_needed(
                 capacity_range: Some(CapacityRange { required_bytes }),
                 staging_target_path: path_text(state.staging.as_ref()),
                 volume_capability: Some(source.capability(pod, driver, state)),
-                secrets: source::secret(api, source.expand_secret.as_ref()).await?,
+                secrets: source::fetch_secret(api, source.expand_secret.as_ref()).await?,
             };
             call(CALL_TIMEOUT, driver.client.clone().node_expand_volume(request)).await.map(drop)
         })
@@ -127,24 +127,24 @@ async fn expand<'a>(
     api: Option<&kube::Client>,
     events: &Events,
     pod: &Pod,
-    source: &Source,
+    source: &CsiSource,
     pod_dir: &Path,
     grow: impl FnOnce(i64) -> BoxFuture<'a, Result<()>>,
 ) {
     let Some((claim, volume)) = source.claim.as_deref() else { return };
     let capacity = shared_capacity(source);
     // The node's first pod mounts the volume at its current size.
-    let mut on_node = capacity.map(|bytes| NodeSize::of_node(source, pod_dir).unwrap_or(bytes));
+    let mut on_node = capacity.map(|bytes| SizeOnNode::of_node(source, pod_dir).unwrap_or(bytes));
     if let Some(size) = pending_size(claim, volume) {
         let bytes = quantity::value(size);
         let growing = grow(bytes);
         let recorded = async { growing.await.inspect(|()| on_node = on_node.and(Some(bytes))) };
         run(api, events, pod, claim, size, Box::pin(recorded)).await;
     } else if let Some(bytes) = capacity.filter(|_| on_node < capacity) {
-        report(events, pod, claim, grow(bytes).await.inspect(|()| on_node = capacity));
+        record_resize_event(events, pod, claim, grow(bytes).await.inspect(|()| on_node = capacity));
     }
     if let Some(bytes) = on_node {
-        NodeSize(bytes).record(source, pod_dir);
+        SizeOnNode(bytes).record(source, pod_dir);
     }
 }
 
@@ -159,7 +159,7 @@ pub(crate) async fn run(
 ) {
     let grown = async {
         let in_progress = json!({"allocatedResourceStatuses": {"storage": "NodeResizeInProgress"}});
-        let claim = &match state(claim) {
+        let claim = &match resize_status(claim) {
             Some("NodeResizePending") => patch_status(api, spec::namespace(pod), claim, in_progress).await?,
             _ => Box::new(claim.clone()),
         };
@@ -170,10 +170,10 @@ pub(crate) async fn run(
         let patched = patch_status(api, spec::namespace(pod), claim, status).await;
         result.and(patched.map(drop))
     };
-    report(events, pod, claim, grown.await);
+    record_resize_event(events, pod, claim, grown.await);
 }
 
-fn report(events: &Events, pod: &Pod, claim: &PersistentVolumeClaim, outcome: Result<()>) {
+fn record_resize_event(events: &Events, pod: &Pod, claim: &PersistentVolumeClaim, outcome: Result<()>) {
     let name = api::volumes::volume_name(claim);
     let (kind, reason, text) = match outcome {
         Ok(()) => (Type::Normal, "FileSystemResizeSuccessful", format!("succeeded for volume {name:?}")),
@@ -201,7 +201,7 @@ fn failure_status(claim: &PersistentVolumeClaim, why: &str, now: Timestamp) -> V
     let code = why.strip_prefix("rpc error: code = ").and_then(|rest| rest.split(' ').next());
     // An older resize controller does not know these states, and would never clear this one.
     let has_states = claim.status.as_ref().is_some_and(|status| status.allocated_resource_statuses.is_some());
-    let is_abandoned = is_lowered(claim) && is_final_error(why);
+    let is_abandoned = is_request_lowered(claim) && is_final_error(why);
     if has_states && (is_abandoned || matches!(code, Some("InvalidArgument" | "OutOfRange" | "NotFound"))) {
         status["allocatedResourceStatuses"] = json!({"storage": "NodeResizeInfeasible"});
     }
@@ -262,11 +262,11 @@ mod tests {
         }
     }
 
-    fn shared(capacity: &str, volume_size: &str) -> Source {
+    fn shared(capacity: &str, volume_size: &str) -> CsiSource {
         let states = (capacity != volume_size).then(|| json!({"storage": "NodeResizePending"}));
         let status = json!({"capacity": {"storage": capacity}, "allocatedResourceStatuses": states});
         let claim = json!({"spec": {"accessModes": ["ReadWriteMany"]}, "status": status});
-        let mut source = Source::default();
+        let mut source = CsiSource::default();
         source.claim =
             serde_json::from_value(json!([claim, {"spec": {"capacity": {"storage": volume_size}}}])).expect("valid");
         source

@@ -42,7 +42,7 @@ dependencies! {
     pub trait CsiDeps: HasApi + HasEvents + HasLocks + HasNode + HasPlugins + HasSettings + HasTokens {}
 }
 
-pub use source::Source;
+pub use source::CsiSource;
 pub use unstage::retry_unstaging;
 
 /// The suffix of the error message when the node's attachment limit is reached. The pod should then fail, not wait.
@@ -97,14 +97,14 @@ fn path_text(path: Option<&PathBuf>) -> String {
 }
 
 /// Returns the volumes to list in the node's `volumesInUse`.
-pub fn in_use(settings: &Settings) -> BTreeSet<String> {
+pub fn names_in_use(settings: &Settings) -> BTreeSet<String> {
     let mut all = checkpoint::read_all_pods::<VolumeState>(&settings.pods_dir());
-    all.extend(unstage::pending(settings));
+    all.extend(unstage::pending_unstages(settings));
     all.iter().filter(|state| state.is_attached).map(VolumeState::unique_name).collect()
 }
 
 /// Whether the setup of this volume through a CSI driver has begun.
-pub(crate) fn is_known(volume: &Volume, pod_dir: &Path) -> bool {
+pub(crate) fn has_begun_setup(volume: &Volume, pod_dir: &Path) -> bool {
     checkpoint::read::<VolumeState>(pod_dir, &volume.name).is_some()
 }
 
@@ -126,7 +126,7 @@ pub(crate) fn needs_relabel(volume: &Volume, pod_dir: &Path) -> bool {
 }
 
 /// Whether any pod has had this volume mounted without an SELinux context.
-pub(crate) fn is_mounted_without_context(settings: &Settings, source: &Source) -> bool {
+pub(crate) fn is_mounted_without_context(settings: &Settings, source: &CsiSource) -> bool {
     let is_same = |state: &VolumeState| state.driver == source.driver && state.handle == source.handle;
     let all = checkpoint::read_all_pods::<VolumeState>(&settings.pods_dir());
     all.iter().any(|state| is_same(state) && state.has_called_driver && state.selinux_context.is_none())
@@ -159,7 +159,7 @@ fn driver(plugins: &Plugins, name: &str) -> Result<std::sync::Arc<CsiDriver>> {
 }
 
 /// Stages and publishes a volume, or republishes and expands it.
-pub(crate) async fn setup(deps: &dyn CsiDeps, pod: &Pod, volume: &Volume, source: &Source) -> Result<VolumePath> {
+pub(crate) async fn setup(deps: &dyn CsiDeps, pod: &Pod, volume: &Volume, source: &CsiSource) -> Result<VolumePath> {
     let dir = deps.settings().pod_dir(spec::uid(pod));
     // The checkpoint is ignored until the driver has been called, because the CSIDriver object, on which it depends,
     // may be created after the pod.
@@ -180,7 +180,7 @@ pub(crate) async fn setup(deps: &dyn CsiDeps, pod: &Pod, volume: &Volume, source
         checkpoint::write(&dir, &volume.name, &state)?;
         if let Err(why) = interruptible(await_attachment(deps.node(), &state.unique_name())).await? {
             let is_at_limit = source.driver_spec.node_allocatable_update_period_seconds.is_some()
-                && is_over_limit(deps, &state).await;
+                && exceeds_attach_limit(deps, &state).await;
             if is_at_limit {
                 deps.plugins().refresh_csi_info(&state.driver).await;
             }
@@ -213,7 +213,7 @@ pub(crate) async fn setup(deps: &dyn CsiDeps, pod: &Pod, volume: &Volume, source
         publish(&driver, &state, request).await?;
     }
     if is_new {
-        fs_group::apply_fs_group(&state.target, source.group(pod, &driver)).await?;
+        fs_group::apply_fs_group(&state.target, source.fs_group_to_apply(pod, &driver)).await?;
         (state.published, state.is_mount) = (Some(BOOT_ID.clone()), is_mount(&state.target)?);
         checkpoint::write(&dir, &volume.name, &state)?;
     }
@@ -221,7 +221,7 @@ pub(crate) async fn setup(deps: &dyn CsiDeps, pod: &Pod, volume: &Volume, source
     Ok((state.target, state.read_only))
 }
 
-fn new_state(settings: &Settings, pod: &Pod, volume: &Volume, source: &Source, driver: &CsiDriver) -> VolumeState {
+fn new_state(settings: &Settings, pod: &Pod, volume: &Volume, source: &CsiSource, driver: &CsiDriver) -> VolumeState {
     let (all, uid) = (settings.root_dir.join("plugins/kubernetes.io/csi"), spec::uid(pod));
     let (staging, target) = if source.is_block {
         let devices = all.join("volumeDevices");
@@ -229,7 +229,7 @@ fn new_state(settings: &Settings, pod: &Pod, volume: &Volume, source: &Source, d
     } else {
         let name = layout::directory_name(pod, volume, &source.name, true);
         let own = settings.pod_dir(uid).join("volumes/kubernetes.io~csi").join(name);
-        (all.join(&source.driver).join(source::hash(&source.handle)).join("globalmount"), own.join("mount"))
+        (all.join(&source.driver).join(source::sha256_hex(&source.handle)).join("globalmount"), own.join("mount"))
     };
     let can = |capability| source.is_persistent() && driver.capabilities.contains(&capability);
     VolumeState {
@@ -270,11 +270,11 @@ fn is_final_error(error: &str) -> bool {
 }
 
 fn attachment_name(settings: &Settings, state: &VolumeState) -> String {
-    format!("csi-{}", source::hash(&format!("{}{}{}", state.handle, state.driver, settings.node_name)))
+    format!("csi-{}", source::sha256_hex(&format!("{}{}{}", state.handle, state.driver, settings.node_name)))
 }
 
 /// Whether the driver refused to attach the volume because the node has too many (KEP-4876).
-async fn is_over_limit(deps: &dyn CsiDeps, state: &VolumeState) -> bool {
+async fn exceeds_attach_limit(deps: &dyn CsiDeps, state: &VolumeState) -> bool {
     let Some(client) = deps.api().cloned() else { return false };
     let found = Api::<VolumeAttachment>::all(client).get(&attachment_name(deps.settings(), state)).await;
     found.ok().and_then(|it| it.status?.attach_error?.error_code) == Some(RESOURCE_EXHAUSTED)
@@ -297,7 +297,7 @@ async fn publish_context_of(
 /// Calls `NodeStageVolume`. The call is idempotent, so it is repeated for every new pod.
 async fn stage(
     api: Option<&kube::Client>,
-    source: &Source,
+    source: &CsiSource,
     driver: &CsiDriver,
     state: &VolumeState,
     of: &NodePublishVolumeRequest,
@@ -309,7 +309,7 @@ async fn stage(
         publish_context: of.publish_context.clone(),
         staging_target_path: of.staging_target_path.clone(),
         volume_capability: of.volume_capability.clone(),
-        secrets: source::secret(api, source.stage_secret.as_ref()).await?,
+        secrets: source::fetch_secret(api, source.stage_secret.as_ref()).await?,
         volume_context: source.attributes.clone(),
     };
     call(CALL_TIMEOUT, driver.client.clone().node_stage_volume(request))

@@ -20,13 +20,13 @@ use serde_json::json;
 use sha2::{Digest, Sha256};
 
 use super::{CsiDeps, Result, VolumeState, path_text};
-use crate::fs_group::Group;
+use crate::fs_group::FsGroup;
 use crate::volume::{is_read_only_pvc, list};
 
 const TOKENS_KEY: &str = "csi.storage.k8s.io/serviceAccount.tokens";
 
 #[derive(Default)]
-pub struct Source {
+pub struct CsiSource {
     /// The name of the PV, or of an inline volume in its pod.
     pub name: String,
     pub driver: String,
@@ -46,13 +46,13 @@ pub struct Source {
     is_migrated_inline: bool,
 }
 
-pub fn hash(text: &str) -> String {
+pub fn sha256_hex(text: &str) -> String {
     hex::encode(Sha256::digest(text))
 }
 
-pub async fn secret(api: Option<&kube::Client>, key: Option<&Key>) -> Result<HashMap<String, String>> {
+pub async fn fetch_secret(api: Option<&kube::Client>, key: Option<&Key>) -> Result<HashMap<String, String>> {
     let Some((key, client)) = key.zip(api.cloned()) else { return Ok(HashMap::new()) };
-    if !object_cache::is_name(&key.name) {
+    if !object_cache::is_valid_name(&key.name) {
         return Err(format!("invalid Secret name {:?}", key.name));
     }
     let found = Api::<Secret>::namespaced(client, &key.namespace).get(&key.name).await;
@@ -72,12 +72,12 @@ async fn driver_spec(api: Option<&kube::Client>, driver: &str, mode: &str) -> Re
     Ok(driver_spec)
 }
 
-impl Source {
+impl CsiSource {
     pub async fn inline(deps: &dyn CsiDeps, pod: &Pod, volume: &Volume, csi: &CSIVolumeSource) -> Result<Self> {
         Ok(Self {
             name: volume.name.clone(),
             driver: csi.driver.clone(),
-            handle: format!("csi-{}", hash(&format!("{}{}", spec::uid(pod), volume.name))),
+            handle: format!("csi-{}", sha256_hex(&format!("{}{}", spec::uid(pod), volume.name))),
             attributes: csi.volume_attributes.clone().into_iter().flatten().collect(),
             read_only: csi.read_only == Some(true),
             driver_spec: driver_spec(deps.api(), &csi.driver, "Ephemeral").await?,
@@ -102,15 +102,15 @@ impl Source {
             name: bound.metadata.name.clone().unwrap_or_default(),
             read_only: is_read_only || csi.read_only == Some(true),
             claim: Some(Box::new((claim, bound))),
-            ..Self::of_spec(deps, pv_spec, csi).await?
+            ..Self::from_pv_spec(deps, pv_spec, csi).await?
         })
     }
 
     /// Translates a pod's in-tree volume, which is attached and staged like a PV. Returns `None` for other types.
-    pub(crate) async fn migrated(deps: &dyn CsiDeps, pod: &Pod, volume: &Volume) -> Result<Option<Self>> {
+    pub(crate) async fn from_in_tree(deps: &dyn CsiDeps, pod: &Pod, volume: &Volume) -> Result<Option<Self>> {
         let translated = csi_translation::inline(volume, spec::namespace(pod)).map_err(|error| error.to_string())?;
         let Some((csi, translated)) = translated.and_then(|mut it| Some((it.csi.take()?, it))) else { return Ok(None) };
-        let source = Self::of_spec(deps, translated, csi).await?;
+        let source = Self::from_pv_spec(deps, translated, csi).await?;
         Ok(Some(Self { name: volume.name.clone(), is_migrated_inline: true, ..source }))
     }
 
@@ -119,7 +119,7 @@ impl Source {
         self.claim.is_some() || self.is_migrated_inline
     }
 
-    async fn of_spec(
+    async fn from_pv_spec(
         deps: &dyn CsiDeps,
         pv_spec: PersistentVolumeSpec,
         csi: CSIPersistentVolumeSource,
@@ -145,7 +145,7 @@ impl Source {
 
     pub(super) fn capability(&self, pod: &Pod, driver: &CsiDriver, state: &VolumeState) -> VolumeCapability {
         let context = state.selinux_context.as_ref().map(|label| format!("context=\"{label}\""));
-        let group = Group::of(pod).filter(|_| driver.capabilities.contains(&NodeCapability::VolumeMountGroup));
+        let group = FsGroup::of(pod).filter(|_| driver.capabilities.contains(&NodeCapability::VolumeMountGroup));
         let mount = MountVolume {
             fs_type: self.fs_type.clone(),
             mount_flags: self.mount_options.iter().cloned().chain(context).collect(),
@@ -167,7 +167,7 @@ impl Source {
 
     /// Returns the `fsGroup`, if the kubelet has to apply it:
     /// <https://kubernetes-csi.github.io/docs/support-fsgroup.html>
-    pub(super) fn group(&self, pod: &Pod, driver: &CsiDriver) -> Option<Group> {
+    pub(super) fn fs_group_to_apply(&self, pod: &Pod, driver: &CsiDriver) -> Option<FsGroup> {
         let is_single_node =
             !self.is_persistent() || self.access_modes.iter().any(|mode| mode.starts_with("ReadWriteOnce"));
         let is_wanted = match self.driver_spec.fs_group_policy.as_deref() {
@@ -177,7 +177,7 @@ impl Source {
         };
         let is_kubelet_responsible =
             !self.read_only && !self.is_block && !driver.capabilities.contains(&NodeCapability::VolumeMountGroup);
-        Group::of(pod).filter(|_| is_wanted && is_kubelet_responsible)
+        FsGroup::of(pod).filter(|_| is_wanted && is_kubelet_responsible)
     }
 
     pub(super) async fn publish_request(
@@ -189,11 +189,11 @@ impl Source {
         publish_context: HashMap<String, String>,
     ) -> Result<NodePublishVolumeRequest> {
         let (mut secrets, mut context) =
-            (secret(deps.api(), self.publish_secret.as_ref()).await?, self.attributes.clone());
+            (fetch_secret(deps.api(), self.publish_secret.as_ref()).await?, self.attributes.clone());
         if self.driver_spec.pod_info_on_mount == Some(true) {
             context.extend(self.pod_info(pod));
         }
-        if let Some(tokens) = self.tokens(deps, pod).await? {
+        if let Some(tokens) = self.service_account_tokens(deps, pod).await? {
             let are_secret = self.driver_spec.service_account_token_in_secrets == Some(true);
             (if are_secret { &mut secrets } else { &mut context }).insert(TOKENS_KEY.to_owned(), tokens);
         }
@@ -221,7 +221,7 @@ impl Source {
         all.map(|(key, value)| (format!("csi.storage.k8s.io/{key}"), value.to_owned()))
     }
 
-    async fn tokens(&self, deps: &dyn CsiDeps, pod: &Pod) -> Result<Option<String>> {
+    async fn service_account_tokens(&self, deps: &dyn CsiDeps, pod: &Pod) -> Result<Option<String>> {
         let mut tokens = serde_json::Map::new();
         for request in self.driver_spec.token_requests.iter().flatten() {
             let (audience, expiration_seconds) = (Some(request.audience.clone()), request.expiration_seconds);

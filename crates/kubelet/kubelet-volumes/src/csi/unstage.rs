@@ -12,19 +12,19 @@ use super::{
 };
 use crate::mounts::{mounts_below, path_error};
 
-fn dir(settings: &Settings) -> PathBuf {
+fn checkpoint_dir(settings: &Settings) -> PathBuf {
     settings.root_dir.join("unstaging")
 }
 
 /// Returns the volumes that failed to unstage. They stay in the node's `volumesInUse`.
-pub(super) fn pending(settings: &Settings) -> Vec<VolumeState> {
-    checkpoint::read_all(&dir(settings)).into_iter().map(|(_, state)| state).collect()
+pub(super) fn pending_unstages(settings: &Settings) -> Vec<VolumeState> {
+    checkpoint::read_all(&checkpoint_dir(settings)).into_iter().map(|(_, state)| state).collect()
 }
 
 /// Unstages a volume that no other pod uses, or schedules a retry. The caller holds the volume's lock.
 pub(super) async fn unstage_or_defer(settings: &Settings, plugins: &Plugins, state: &VolumeState) -> Result<()> {
     let Some(staging) = &state.staging else { return Ok(()) };
-    let name = source::hash(&path_text(Some(staging)));
+    let name = source::sha256_hex(&path_text(Some(staging)));
     let attempt = async {
         if let Some(path) = pod_mount(&settings.pods_dir(), staging).map_err(path_error(staging))? {
             return Err(format!("the volume is still mounted at {}", path.display()));
@@ -36,10 +36,10 @@ pub(super) async fn unstage_or_defer(settings: &Settings, plugins: &Plugins, sta
         remove_unmounted(staging)
     };
     match attempt.await {
-        Ok(()) => checkpoint::remove::<VolumeState>(&dir(settings), &name),
+        Ok(()) => checkpoint::remove::<VolumeState>(&checkpoint_dir(settings), &name),
         Err(error) => {
             tracing::warn!(error, volume = state.unique_name(), "failed to unstage volume; retrying");
-            checkpoint::write(&dir(settings), &name, state)
+            checkpoint::write(&checkpoint_dir(settings), &name, state)
         }
     }
 }
@@ -61,11 +61,11 @@ pub(super) async fn unstage_if_context_differs(
     new: &VolumeState,
 ) -> Result<()> {
     let differs = |old: &VolumeState| old.staging == new.staging && old.selinux_context != new.selinux_context;
-    let Some(old) = pending(settings).into_iter().find(differs) else { return Ok(()) };
+    let Some(old) = pending_unstages(settings).into_iter().find(differs) else { return Ok(()) };
     if !is_used(settings, &old) {
         unstage_or_defer(settings, plugins, &old).await?;
     }
-    if pending(settings).iter().any(differs) {
+    if pending_unstages(settings).iter().any(differs) {
         return Err("volume is still staged with a different SELinux context".to_owned());
     }
     Ok(())
@@ -79,9 +79,9 @@ fn is_used(settings: &Settings, state: &VolumeState) -> bool {
 /// Retries the volumes that failed to unstage, except those that a pod uses again.
 pub async fn retry_unstaging(deps: &dyn CsiDeps) {
     let settings = deps.settings();
-    for state in pending(settings) {
+    for state in pending_unstages(settings) {
         let _guard = deps.locks().lock(&state.unique_name()).await;
-        if is_used(settings, &state) || !pending(settings).iter().any(|other| other.staging == state.staging) {
+        if is_used(settings, &state) || !pending_unstages(settings).iter().any(|other| other.staging == state.staging) {
             continue;
         }
         if let Err(error) = unstage_or_defer(settings, deps.plugins(), &state).await {

@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 
 use kubelet_config::settings::Settings;
 use local_volumes::format_bytes;
-use local_volumes::limited::Room;
+use local_volumes::limited::FreeCapacity;
 use nix::sys::statfs::{self, EXT4_SUPER_MAGIC, OVERLAYFS_SUPER_MAGIC, TMPFS_MAGIC, XFS_SUPER_MAGIC};
 use podsync::eviction::{Signal, Thresholds};
 
@@ -42,12 +42,14 @@ impl Limits {
         Ok(disk.available_bytes.saturating_sub(threshold.saturating_add(disk.capacity_bytes / 100)))
     }
 
-    pub fn room(&self, dir: &Path) -> Room {
-        check_file_system(dir).and_then(|()| self.free_bytes(dir)).map_or_else(Room::Problem, Room::Bytes)
+    pub fn free_capacity(&self, dir: &Path) -> FreeCapacity {
+        check_file_system(dir)
+            .and_then(|()| self.free_bytes(dir))
+            .map_or_else(FreeCapacity::Problem, FreeCapacity::Bytes)
     }
 
     /// Fails unless the image files in `dir` can grow by `bytes`.
-    pub fn check(&self, dir: &Path, bytes: u64) -> Result<()> {
+    pub fn check_free_space(&self, dir: &Path, bytes: u64) -> Result<()> {
         missing_requirement()
             .map_or_else(|| check_file_system(dir), Err)
             .map_err(|why| format!("cannot enforce volume sizes: {why}"))?;

@@ -10,11 +10,11 @@ use k8s_openapi::api::core::v1::{PersistentVolume, Pod};
 use kubelet_common::interrupt::interruptible;
 use kubelet_common::keyed_mutex::KeyedMutex;
 use kubelet_config::settings::Settings;
-use local_volumes::RECORD_COPIES;
-use local_volumes::limited::is_limited;
+use local_volumes::RECORD_COPIES_DIR;
+use local_volumes::limited::is_size_limited;
 use nix::fcntl::{FallocateFlags, fallocate};
 use podsync::eviction::{SignalLevel, Thresholds};
-use podsync::volume_pressure::{Amounts, Filesystem, is_evictable_writer};
+use podsync::volume_pressure::{BytesAndInodes, Filesystem, is_evictable_writer};
 
 use crate::directory::run_with_timeout;
 use crate::disk::{self, Disk};
@@ -42,9 +42,9 @@ pub async fn filesystem(settings: &Settings, locks: &KeyedMutex, dir: &Path) -> 
 }
 
 /// Measures a volume, which can take minutes.
-pub async fn walk(dir: &Path) -> Option<Amounts> {
+pub async fn measure_volume(dir: &Path) -> Option<BytesAndInodes> {
     let dir = dir.to_owned();
-    let used = usage_cache::on_detached_thread(move || Some(disk::walk(&dir))).await?;
+    let used = usage_cache::on_detached_thread(move || Some(disk::walk_usage(&dir))).await?;
     Some([used.bytes, used.inodes])
 }
 
@@ -69,7 +69,7 @@ pub async fn check_mount(
     let (Some(dir), Some(requested)) = (local_volumes::directory(volume), local_volumes::capacity(volume)) else {
         return Ok(());
     };
-    if is_limited(volume) || !is_evictable_writer(pod, name) {
+    if is_size_limited(volume) || !is_evictable_writer(pod, name) {
         return Ok(());
     }
     let Some((_, disk)) = filesystem(settings, locks, dir).await else { return Ok(()) };
@@ -79,7 +79,7 @@ pub async fn check_mount(
     if !disk.has_recovered()
         && (stopped_at.is_some() || disk.is_nearly_full())
         && let Some(why) =
-            interruptible(walk(dir)).await?.and_then(|used| disk.mount_refusal(requested, used, stopped_at))
+            interruptible(measure_volume(dir)).await?.and_then(|used| disk.mount_refusal(requested, used, stopped_at))
     {
         return Err(why);
     }
@@ -98,7 +98,7 @@ impl Reserve {
 
     /// Prefers the kubelet's directory, which a reset removes. Returns `None` for a volume that is a mount point.
     pub fn of_volume(root: &Path, node: &str, volume: &Path, device: u64) -> Option<Self> {
-        let dirs = [root.to_owned(), volume.with_file_name(RECORD_COPIES)];
+        let dirs = [root.to_owned(), volume.with_file_name(RECORD_COPIES_DIR)];
         let dir = dirs.iter().find(|dir| dir.metadata().is_ok_and(|found| found.dev() == device))?;
         Some(Self::in_dir(dir, node))
     }

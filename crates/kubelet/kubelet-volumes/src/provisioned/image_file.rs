@@ -71,11 +71,11 @@ fn allocate(limits: &Limits, file: &File, path: &Path, bytes: u64) -> Result<()>
     if bytes <= old {
         return Ok(());
     }
-    limits.check(path.parent().unwrap_or(path), bytes - old)?;
-    reserve(file, path, bytes).inspect_err(|_| drop(file.set_len(old)))
+    limits.check_free_space(path.parent().unwrap_or(path), bytes - old)?;
+    preallocate(file, path, bytes).inspect_err(|_| drop(file.set_len(old)))
 }
 
-fn reserve(file: &File, path: &Path, bytes: u64) -> Result<()> {
+fn preallocate(file: &File, path: &Path, bytes: u64) -> Result<()> {
     let reserved = fallocate(file, FallocateFlags::empty(), 0, bytes.try_into().unwrap_or(i64::MAX));
     reserved.map_err(|error| format!("failed to reserve {} for {}: {error}", format_bytes(bytes), path.display()))
 }
@@ -83,11 +83,11 @@ fn reserve(file: &File, path: &Path, bytes: u64) -> Result<()> {
 /// Allocates the blocks that a sparse copy or a discard has freed.
 fn fill_holes(file: &File, path: &Path) -> Result<()> {
     let found = file.metadata().map_err(path_error(path))?;
-    if found.blocks() * 512 < found.len() { reserve(file, path, found.len()) } else { Ok(()) }
+    if found.blocks() * 512 < found.len() { preallocate(file, path, found.len()) } else { Ok(()) }
 }
 
 /// Like [`fill_holes`], but does nothing while another operation holds the image's lock.
-pub fn keep_reserved(path: &Path) -> Result<()> {
+pub fn try_fill_holes(path: &Path) -> Result<()> {
     let file = File::options().write(true).open(path).map_err(path_error(path))?;
     if file.try_lock().is_ok() { fill_holes(&file, path) } else { Ok(()) }
 }
@@ -124,7 +124,7 @@ impl MountedImage {
         Ok(Self { dir, device, file })
     }
 
-    pub fn data(&self) -> PathBuf {
+    pub fn data_dir(&self) -> PathBuf {
         self.dir.path().join("image").join(DATA_DIR)
     }
 }
@@ -191,23 +191,24 @@ mod tests {
     fn as_root_a_volume_fills_up_safely_on_a_full_host_disk() {
         let (_scratch, limits, image) = host();
         let mounted = MountedImage::new(&limits.root, &image).expect("mounted");
-        let top = mounted.data().metadata().expect("present");
+        let top = mounted.data_dir().metadata().expect("present");
         assert_eq!(
-            (top.gid(), top.mode() & 0o7777, mounted.data().read_dir().expect("readable").count()),
+            (top.gid(), top.mode() & 0o7777, mounted.data_dir().read_dir().expect("readable").count()),
             (7, 0o2777, 0)
         );
         // The kernel refuses this if discards are turned off.
-        let _ = Command::new("fstrim").arg(mounted.data()).output();
+        let _ = Command::new("fstrim").arg(mounted.data_dir()).output();
         fill(&image.with_file_name("other"));
-        let written = fill(&mounted.data().join("rows"));
+        let written = fill(&mounted.data_dir().join("rows"));
         assert!((24 * MIB..32 * MIB).contains(&written), "{written}");
         assert!(
-            Disk::at(&mounted.data()).is_some_and(|disk| disk.capacity_bytes < 32 * MIB && disk.available_bytes < MIB)
+            Disk::at(&mounted.data_dir())
+                .is_some_and(|disk| disk.capacity_bytes < 32 * MIB && disk.available_bytes < MIB)
         );
         drop(mounted);
 
         run(Command::new("e2fsck").arg("-fn").arg(&image), 0).expect("consistent");
-        let rows = std::fs::read(MountedImage::new(&limits.root, &image).expect("mounted").data().join("rows"));
+        let rows = std::fs::read(MountedImage::new(&limits.root, &image).expect("mounted").data_dir().join("rows"));
         assert!(rows.expect("readable") == vec![1; written.try_into().expect("small")]);
     }
 
@@ -216,7 +217,7 @@ mod tests {
         let (scratch, limits, image) = host();
         let pods = ["a", "b"].map(|name| {
             let (mounted, pod) = (MountedImage::new(&limits.root, &image).expect("mounted"), scratch.dir(name));
-            nix::mount::mount(Some(&mounted.data()), &pod, None::<&str>, MsFlags::MS_BIND, None::<&str>)
+            nix::mount::mount(Some(&mounted.data_dir()), &pod, None::<&str>, MsFlags::MS_BIND, None::<&str>)
                 .expect("bound");
             pod.metadata().expect("mounted").dev()
         });

@@ -13,14 +13,14 @@ static LATEST_RECEIVERS: Mutex<BTreeMap<String, CancellationToken>> = Mutex::new
 static LOCKS: LazyLock<KeyedMutex> = LazyLock::new(KeyedMutex::default);
 
 /// Exclusive write access to a volume. Its holder must stop when `token` is cancelled.
-pub struct Receiver {
+pub struct ReceiverGuard {
     pub token: CancellationToken,
     _lock: OwnedMutexGuard<()>,
 }
 
-impl Receiver {
+impl ReceiverGuard {
     /// Cancels the volume's earlier receivers, and waits until they have stopped.
-    pub async fn replace(name: &str) -> Self {
+    pub async fn preempt(name: &str) -> Self {
         let token = CancellationToken::new();
         {
             let mut latest = LATEST_RECEIVERS.lock();
@@ -31,7 +31,7 @@ impl Receiver {
     }
 }
 
-impl Drop for Receiver {
+impl Drop for ReceiverGuard {
     fn drop(&mut self) {
         self.token.cancel();
     }

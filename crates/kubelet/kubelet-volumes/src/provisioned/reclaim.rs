@@ -15,7 +15,7 @@ use kubelet_common::events::Events;
 use kubelet_common::metrics;
 use kubelet_common::node_cache::NodeCache;
 use kubelet_config::settings::Settings;
-use local_volumes::limited::{REPORT, Report, Room};
+use local_volumes::limited::{CAPACITY_ANNOTATION, FreeCapacity, Report};
 use local_volumes::moves::SUPERSEDED;
 use local_volumes::{DEFAULT_PARENT, Decision, HELD, Record, decide, owns_legacy_directory};
 use serde_json::json;
@@ -23,7 +23,7 @@ use tokio::sync::Notify;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::capacity::{self, Limits};
-use super::receivers::Receiver;
+use super::receivers::ReceiverGuard;
 use super::records::{LOCKS, RECORDS_CHANGED, Records, restrict_access};
 use super::{image_file, work_dir};
 use crate::directory::run_with_timeout;
@@ -37,9 +37,9 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(15);
 /// Orphans are reported again before their Event expires.
 const EVENT_REPEAT_INTERVAL: Duration = Duration::from_secs(30 * 60);
 /// Keeps the Node's annotations below their size limit. Further volumes may become orphans instead of being deleted.
-const MAX_LISTED: usize = 4000;
+const MAX_LISTED_VOLUMES: usize = 4000;
 /// The same limit for the stale copies of moved volumes. An interrupted move of a further volume has to be rerun.
-const MAX_SUPERSEDED: usize = 1000;
+const MAX_STALE_COPIES: usize = 1000;
 const STARTUP_ATTEMPTS: usize = 5;
 /// How often the free capacity for size-limited volumes is measured.
 const CAPACITY_INTERVAL: Duration = Duration::from_secs(15);
@@ -68,14 +68,14 @@ impl Reclaimer<'_> {
         // Loading is retried, because a volume list that lacks the migrated records would let their PVs be deleted too
         // early.
         for _ in 0..STARTUP_ATTEMPTS {
-            let Err(error) = self.load().await else { break };
+            let Err(error) = self.recover_records().await else { break };
             tracing::warn!(error, "failed to load the records of local volumes");
             sleep(POLL_INTERVALS[0]).await;
         }
         futures::future::join(self.sync_node_annotations(node), self.poll_volumes()).await;
     }
 
-    async fn load(&self) -> Result<()> {
+    async fn recover_records(&self) -> Result<()> {
         let (records, node) = (self.records(), self.settings.node_name.clone());
         records.migrate(&node)?;
         work_dir::remove_stale(&self.settings.root_dir);
@@ -92,24 +92,24 @@ impl Reclaimer<'_> {
             let repair = move || {
                 restrict_access(&dir);
                 image_file::remove_temp_files(&dir);
-                records.recover(&dir, &node)
+                records.restore_from_copies(&dir, &node)
             };
             run_with_timeout(&LOCKS, parent, repair).await?;
         }
         Ok(())
     }
 
-    /// Returns the values of the annotations [`NODE_VOLUMES_ANNOTATION`] and [`STALE_COPIES_ANNOTATION`].
-    fn list(&self) -> [String; 2] {
+    /// Returns the values of the annotations [`HELD`] and [`SUPERSEDED`].
+    fn annotation_values(&self) -> [String; 2] {
         let records = self.records().all();
-        [(false, MAX_LISTED), (true, MAX_SUPERSEDED)].map(|(only_stale, limit)| {
+        [(false, MAX_LISTED_VOLUMES), (true, MAX_STALE_COPIES)].map(|(only_stale, limit)| {
             let listed = records.iter().filter(|it| !it.uid.is_empty() && (!only_stale || it.moved_to.is_some()));
             Vec::from_iter(BTreeSet::from_iter(listed.map(|it| &*it.uid)).into_iter().take(limit)).join(",")
         })
     }
 
     /// Measures the free capacity for size-limited volumes, and allocates any blocks that their images have lost.
-    async fn measure(&self, node: Option<&Node>) -> Report {
+    async fn measure_capacity(&self, node: Option<&Node>) -> Report {
         let (records, mut report) = (self.records().all(), Report::default());
         let named = node.and_then(|node| node.metadata.annotations.as_ref()?.get(DIRECTORIES_ANNOTATION));
         let named = named.into_iter().flat_map(|list| list.split(',')).map(|dir| dir.trim().trim_end_matches('/'));
@@ -122,22 +122,22 @@ impl Reclaimer<'_> {
             let own = dir.clone();
             let measure = move || {
                 for error in
-                    images.iter().filter(|it| it.is_file()).filter_map(|it| image_file::keep_reserved(it).err())
+                    images.iter().filter(|it| it.is_file()).filter_map(|it| image_file::try_fill_holes(it).err())
                 {
                     tracing::warn!(error, "a limited volume is not fully allocated; free disk space");
                 }
-                Ok(limits.room(&own))
+                Ok(limits.free_capacity(&own))
             };
-            let room = run_with_timeout(&LOCKS, &dir, measure).await.unwrap_or_else(Room::Problem);
+            let room = run_with_timeout(&LOCKS, &dir, measure).await.unwrap_or_else(FreeCapacity::Problem);
             report.directories.insert(dir.to_string_lossy().into_owned(), room);
         }
         report.problem = capacity::missing_requirement();
         report
     }
 
-    async fn publish(&self, [held, stale]: &[String; 2], room: &Report) -> Result<Node> {
+    async fn patch_node_annotations(&self, [held, stale]: &[String; 2], room: &Report) -> Result<Node> {
         let (nodes, params) = (Api::<Node>::all(self.client.clone()), PatchParams::default());
-        let annotations = json!({HELD: held, SUPERSEDED: stale, REPORT: json!(room).to_string()});
+        let annotations = json!({HELD: held, SUPERSEDED: stale, CAPACITY_ANNOTATION: json!(room).to_string()});
         let patch = Patch::Merge(json!({"metadata": {"annotations": annotations}}));
         let answer = timeout(REQUEST_TIMEOUT, Box::pin(nodes.patch(&self.settings.node_name, &params, &patch))).await;
         answer.map_err(|error| error.to_string())?.map_err(|error| error.to_string())
@@ -147,8 +147,8 @@ impl Reclaimer<'_> {
     async fn sync_node_annotations(&self, cache: &NodeCache) {
         loop {
             // Volumes are listed before measuring, so the free capacity never includes the space of a listed volume.
-            let list = self.list();
-            let room = Box::pin(self.measure(cache.get().as_deref())).await;
+            let list = self.annotation_values();
+            let room = Box::pin(self.measure_capacity(cache.get().as_deref())).await;
             let differs = |node: &Node| {
                 [HELD, SUPERSEDED].map(|key| node.metadata.annotations.as_ref()?.get(key)) != list.each_ref().map(Some)
                     || Report::of(&node.metadata).is_none_or(|published| published.is_outdated_by(&room))
@@ -159,7 +159,7 @@ impl Reclaimer<'_> {
                 () = cache.wait_for(differs) => {}
                 () = sleep(CAPACITY_INTERVAL) => continue,
             }
-            match self.publish(&list, &room).await {
+            match self.patch_node_annotations(&list, &room).await {
                 Ok(node) => cache.update(node.into()),
                 Err(error) => tracing::warn!(error, "failed to list local volumes on the Node"),
             }
@@ -173,7 +173,7 @@ impl Reclaimer<'_> {
     async fn poll_volumes(&self) {
         let (mut orphans, mut interval) = (BTreeMap::new(), POLL_INTERVALS[0]);
         loop {
-            self.poll(&mut orphans).await;
+            self.check_idle_volumes(&mut orphans).await;
             sleep(POLL_INTERVALS[0]).await;
             let is_woken = timeout(interval - POLL_INTERVALS[0], POD_REMOVED.notified()).await.is_ok();
             interval = if is_woken { POLL_INTERVALS[0] } else { POLL_INTERVALS[1].min(interval * 2) };
@@ -181,7 +181,7 @@ impl Reclaimer<'_> {
     }
 
     /// Checks every idle volume. `orphans` holds when each was last reported.
-    async fn poll(&self, orphans: &mut BTreeMap<PathBuf, Instant>) {
+    async fn check_idle_volumes(&self, orphans: &mut BTreeMap<PathBuf, Instant>) {
         let mut idle = self.records().all();
         idle.retain(|record| !record.is_tombstone());
         if !idle.is_empty() {
@@ -190,7 +190,7 @@ impl Reclaimer<'_> {
         }
         orphans.retain(|path, _| idle.iter().any(|record| record.path == *path));
         for record in idle {
-            match Box::pin(self.check(record.name())).await {
+            match Box::pin(self.reclaim_volume(record.name())).await {
                 Ok(true) if orphans.get(&record.path).is_some_and(|last| last.elapsed() < EVENT_REPEAT_INTERVAL) => {}
                 Ok(true) => {
                     self.report_orphan(&record);
@@ -200,7 +200,7 @@ impl Reclaimer<'_> {
                 Err(error) => tracing::warn!(error, pv = record.name(), "failed to check or reclaim local volume"),
             }
         }
-        metrics::orphaned_local_volumes(orphans.len());
+        metrics::set_orphaned_local_volumes(orphans.len());
     }
 
     /// Returns a volume's record and PV, and completes a migrated or moved record. The caller holds the volume's lock.
@@ -210,7 +210,7 @@ impl Reclaimer<'_> {
         let answer =
             timeout(REQUEST_TIMEOUT, Box::pin(volumes.get_opt(name))).await.map_err(|error| error.to_string())?;
         let volume = match answer.map_err(|error| error.to_string()) {
-            Err(error) if local_volumes::is_unrelated(&error) => None,
+            Err(error) if local_volumes::is_no_relationship_error(&error) => None,
             other => other?,
         };
         let owner = volume.as_ref().filter(|volume| owns_legacy_directory(&record, volume));
@@ -225,7 +225,7 @@ impl Reclaimer<'_> {
     }
 
     /// Deletes a volume if its PV's state and reclaim policy require that. Returns whether the directory is orphaned.
-    async fn check(&self, name: &str) -> Result<bool> {
+    async fn reclaim_volume(&self, name: &str) -> Result<bool> {
         let _lock = LOCKS.lock(name).await;
         let (record, volume) = self.fetch_record_and_pv(name).await?;
         let (decision, path) = (decide(&record, volume.as_ref()), record.path.clone());
@@ -237,7 +237,7 @@ impl Reclaimer<'_> {
         let Some(object) = volume.as_ref().filter(|_| decision != Decision::Orphaned).map(reference) else {
             return Ok(exists);
         };
-        let _receiver = Receiver::replace(name).await;
+        let _receiver = ReceiverGuard::preempt(name).await;
         let (records, place) =
             (self.records(), format!("{} on node {}", record.path.display(), self.settings.node_name));
         let reclaim = move || match decision == Decision::Delete && records.delete(&record)? {
@@ -252,7 +252,7 @@ impl Reclaimer<'_> {
             }
             Err(error) => (Type::Warning, "VolumeFailedDelete", error),
         };
-        self.events.object(&object, kind, reason, &message);
+        self.events.record_for_object(&object, kind, reason, &message);
         RECORDS_CHANGED.notify_one();
         Ok(false)
     }
@@ -266,6 +266,6 @@ impl Reclaimer<'_> {
             record.name(),
             record.path.display()
         );
-        self.events.node(&self.settings.node_name, Type::Warning, "VolumeOrphaned", &message);
+        self.events.record_for_node(&self.settings.node_name, Type::Warning, "VolumeOrphaned", &message);
     }
 }

@@ -1,4 +1,4 @@
-//! Creates and deletes volumes together with their records. Callers of [`VolumeRecords`] hold the volume's lock.
+//! Creates and deletes volumes together with their records. Callers of [`Records`] hold the volume's lock.
 
 use std::fs::File;
 use std::io::{self, Write as _};
@@ -10,12 +10,12 @@ use k8s_openapi::api::core::v1::PersistentVolume;
 use kubelet_common::interrupt::interruptible;
 use kubelet_common::keyed_mutex::KeyedMutex;
 use kubelet_config::settings::Settings;
-use local_volumes::{CREATED, LEGACY_RECORDS, RECORD_COPIES, RECORDS, Record};
+use local_volumes::{CREATED, LEGACY_RECORDS, RECORD_COPIES_DIR, RECORDS, Record};
 use tokio::sync::Notify;
 
 use super::capacity::Limits;
 use super::image_file;
-use crate::directory::{create_private, make_writable, run_with_timeout};
+use crate::directory::{create_private_dir, make_writable, run_with_timeout};
 use crate::mounts::{mounts_below, path_error, remove_tree};
 use crate::volume::Result;
 
@@ -37,7 +37,7 @@ impl Records {
     }
 
     pub fn all(&self) -> Vec<Record> {
-        entries(&self.0.join(RECORDS)).filter_map(|file| read(&file)).collect()
+        dir_entries(&self.0.join(RECORDS)).filter_map(|file| read(&file)).collect()
     }
 
     /// Whether this node has had a volume of the directory's name, even if the record is damaged or not migrated yet.
@@ -81,7 +81,7 @@ impl Records {
                     record.name()
                 ));
             }
-            create(record, fs_group, limits)?;
+            create_volume(record, fs_group, limits)?;
             tracing::info!(pv = record.name(), pvc = record.claim, path = %path.display(), "created volume {kind}");
         }
         if path.is_file() != record.is_limited {
@@ -128,14 +128,14 @@ impl Records {
 
     /// Converts the records of format versions 1 and 2. Removing them also stops a downgraded kubelet from deleting data.
     pub fn migrate(&self, node: &str) -> Result<()> {
-        for file in entries(&self.0.join(LEGACY_RECORDS)) {
-            let mut record = Record::at(std::fs::read_to_string(&file).unwrap_or_default());
+        for file in dir_entries(&self.0.join(LEGACY_RECORDS)) {
+            let mut record = Record::from_path(std::fs::read_to_string(&file).unwrap_or_default());
             if file.file_name() != record.path.file_name() {
                 continue;
             }
             record.node = node.to_owned();
             record.legacy_created = Some(file.metadata().map_err(path_error(&file))?.mtime());
-            self.add(&record)?;
+            self.add_if_absent(&record)?;
             std::fs::remove_file(&file).map_err(path_error(&file))?;
             let _ = std::fs::remove_dir(self.0.join("retained").join(record.name()));
         }
@@ -143,21 +143,21 @@ impl Records {
     }
 
     /// Restores this node's records from their copies in `parent`, as is needed after `kubeadm reset`.
-    pub fn recover(&self, parent: &Path, node: &str) -> Result<()> {
-        let copies = entries(&parent.join(RECORD_COPIES)).filter_map(|file| read(&file));
+    pub fn restore_from_copies(&self, parent: &Path, node: &str) -> Result<()> {
+        let copies = dir_entries(&parent.join(RECORD_COPIES_DIR)).filter_map(|file| read(&file));
         copies
             .filter(|copy| copy.node == node && copy.path.parent() == Some(parent))
-            .try_for_each(|copy| self.add(&copy))
+            .try_for_each(|copy| self.add_if_absent(&copy))
     }
 
     /// Writes a record unless the volume has one. This needs no volume lock.
-    fn add(&self, record: &Record) -> Result<()> {
+    fn add_if_absent(&self, record: &Record) -> Result<()> {
         write_if(&self.file(record.name()), record, |old| old.is_none())
     }
 }
 
 /// Creates or checks the volume of a built-in PV, and records it. `was_linked` is true if a pod has had it before.
-pub async fn prepare(
+pub async fn prepare_volume(
     settings: &Settings,
     volume: &PersistentVolume,
     was_linked: bool,
@@ -182,11 +182,11 @@ pub fn restrict_access(parent: &Path) {
     let Some(mode) = parent.metadata().ok().map(|found| found.mode()).filter(|mode| mode & 0o007 != 0) else { return };
     let is_ours = |entry: PathBuf| {
         let name = entry.file_name().unwrap_or_default().to_string_lossy();
-        name.trim_start_matches('.').starts_with("pvc-") || name == RECORD_COPIES || name == "lost+found"
+        name.trim_start_matches('.').starts_with("pvc-") || name == RECORD_COPIES_DIR || name == "lost+found"
     };
     // Closing a shared directory such as /tmp or /srv would break other programs.
-    let is_dedicated = parent.ends_with("coxswain-volumes") || (mode & 0o1000 == 0 && entries(parent).all(is_ours));
-    if !is_dedicated || create_private(parent).is_err() {
+    let is_dedicated = parent.ends_with("coxswain-volumes") || (mode & 0o1000 == 0 && dir_entries(parent).all(is_ours));
+    if !is_dedicated || create_private_dir(parent).is_err() {
         tracing::warn!(
             path = %parent.display(),
             "other users of this host can reach volumes; give the StorageClass a directory of its own, or run chmod o-rwx"
@@ -195,11 +195,11 @@ pub fn restrict_access(parent: &Path) {
 }
 
 /// Creates the volume under another name first, so that a crash cannot leave it incomplete.
-fn create(record: &Record, fs_group: Option<i64>, limits: &Limits) -> Result<()> {
+fn create_volume(record: &Record, fs_group: Option<i64>, limits: &Limits) -> Result<()> {
     let path = &record.path;
     let (parent, temp) = (path.parent().unwrap_or(path), temp_path_of(path));
     if !parent.exists() {
-        create_private(parent).map_err(path_error(parent))?;
+        create_private_dir(parent).map_err(path_error(parent))?;
     }
     if record.is_limited {
         let capacity = local_volumes::bytes(&record.capacity).ok_or("the PersistentVolume has no capacity")?;
@@ -215,7 +215,7 @@ fn temp_path_of(path: &Path) -> PathBuf {
     path.with_file_name(format!(".{}", path.file_name().unwrap_or_default().display()))
 }
 
-fn entries(dir: &Path) -> impl Iterator<Item = PathBuf> + use<> {
+fn dir_entries(dir: &Path) -> impl Iterator<Item = PathBuf> + use<> {
     std::fs::read_dir(dir).into_iter().flatten().flatten().map(|entry| entry.path())
 }
 

@@ -13,7 +13,7 @@ fn limits() -> Limits {
 /// Returns a node with one volume that holds a file.
 fn node() -> (tempfile::TempDir, Records, Record) {
     let dir = tempfile::tempdir().expect("a temporary directory");
-    let (records, mut record) = (Records(dir.path().join("kubelet")), Record::at(dir.path().join("disk/pvc-1")));
+    let (records, mut record) = (Records(dir.path().join("kubelet")), Record::from_path(dir.path().join("disk/pvc-1")));
     (record.uid, record.node) = ("u".into(), "n".into());
     records.prepare(&record, false, None, &limits()).expect("created");
     fs::write(record.path.join("rows"), "1").expect("writable");
@@ -50,7 +50,7 @@ fn a_reset_node_recovers_only_its_own_records() {
     let (dir, _, record) = node();
     let reset = Records(dir.path().join("empty"));
     for (name, expected) in [("other", vec![]), ("n", vec![record])] {
-        reset.recover(&dir.path().join("disk"), name).expect("read");
+        reset.restore_from_copies(&dir.path().join("disk"), name).expect("read");
         assert_eq!(reset.all(), expected);
     }
 }
@@ -95,7 +95,7 @@ fn a_moved_volume_is_refused_also_after_its_deletion_and_a_reset() {
         "spec": {"local": {"path": current.path}}});
     let (restored, mut stale) = (serde_json::from_value(restored).expect("a PV"), current.clone());
     assert_eq!(records.merge_with_stored(current.clone(), &restored).as_ref(), Ok(&current));
-    stale.moved_to = Some(local_volumes::Successor { volume: "pvc-2".into(), node: "b".into() });
+    stale.moved_to = Some(local_volumes::MoveDestination { volume: "pvc-2".into(), node: "b".into() });
     records.save(&stale).expect("saved");
     let check = || {
         for records in [&records, &Records(dir.path().join("reset"))] {

@@ -16,7 +16,7 @@ use kubelet_common::keyed_mutex::KeyedMutex;
 use kubelet_common::metrics;
 use kubelet_config::settings::Settings;
 use local_volumes::{Record, format_bytes};
-use podsync::volume_pressure::{Amounts, Filesystem, Measurement, is_evictable_writer, max_amounts};
+use podsync::volume_pressure::{BytesAndInodes, Filesystem, Measurement, is_evictable_writer, max_amounts};
 use podsync::{Reason, pod as spec};
 use tokio::sync::Notify;
 use tokio::time::{Instant, timeout};
@@ -104,10 +104,10 @@ impl<'a> Monitor<'a> {
             let _ = Reserve::in_dir(&self.settings.root_dir, &self.settings.node_name).remove();
         }
         loop {
-            self.wait(&disks).await;
+            self.wait_for_next_check(&disks).await;
             let records = self.volumes_in_use();
             for (_, gone) in self.usages.extract_if(.., |name, _| records.iter().all(|record| record.name() != name)) {
-                metrics::local_volume_usage(&gone.claim, None);
+                metrics::set_local_volume_usage(&gone.claim, None);
             }
             let unused =
                 Vec::from_iter(disks.extract_if(.., |_, disk| !records.iter().any(|it| disk.paths.contains(&it.path))));
@@ -144,7 +144,7 @@ impl<'a> Monitor<'a> {
     }
 
     /// Returns after [`CHECK_INTERVAL`], or sooner if a volume was set up or a nearly full disk is filling further.
-    async fn wait(&self, disks: &BTreeMap<u64, WatchedDisk>) {
+    async fn wait_for_next_check(&self, disks: &BTreeMap<u64, WatchedDisk>) {
         let near = Vec::from_iter(disks.values().filter(|disk| disk.state.is_low_after(NEARLY_LOW_BYTES)));
         let (end, pause) =
             (Instant::now() + CHECK_INTERVAL, if near.is_empty() { CHECK_INTERVAL } else { FAST_CHECK_INTERVAL });
@@ -171,7 +171,7 @@ impl<'a> Monitor<'a> {
         &mut self,
         disk: &mut WatchedDisk,
         records: &[Record],
-        free_before: Amounts,
+        free_before: BytesAndInodes,
         evictor: &impl Evictor,
     ) {
         let state = disk.state;
@@ -242,15 +242,15 @@ impl<'a> Monitor<'a> {
             (!writers.is_empty()).then_some((record, last, writers))
         }));
         let evictable = Vec::from_iter(changed.iter().map(|(_, last, _)| *last));
-        let Some(chosen) = state.choose(&evictable) else {
-            self.measurements(records).for_each(|last| state.reset_if_not_the_cause(last, &evictable));
+        let Some(chosen) = state.select_volume_to_stop(&evictable) else {
+            self.measurements(records).for_each(|last| state.reset_baseline_unless_cause(last, &evictable));
             return None;
         };
         let (record, last, writers) = changed.swap_remove(chosen);
         // This can fail on a full disk, so the caller repeats it after releasing the reserve.
         let _ = self.mark_stopped(record);
         tracing::warn!(pv = record.name(), pvc = record.claim, "volume is filling its disk; evicting its pods");
-        evictor.evict(&writers, &state.reason(&record.claim, &last)).await;
+        evictor.evict(&writers, &state.eviction_reason(&record.claim, &last)).await;
         // The pods of the other volumes are evicted only if those volumes keep growing after this eviction.
         self.measurements(records).for_each(Measurement::reset_baseline);
         Some(record)
@@ -269,7 +269,7 @@ impl<'a> Monitor<'a> {
         mounted.any(|it| is_evictable_writer(pod, &it.name))
     }
 
-    async fn measure(&mut self, record: &Record, free_before: Amounts) -> Option<()> {
+    async fn measure(&mut self, record: &Record, free_before: BytesAndInodes) -> Option<()> {
         let volumes = Api::<PersistentVolume>::all(self.client.clone());
         let volume = timeout(API_TIMEOUT, Box::pin(volumes.get(record.name()))).await.ok().and_then(Result::ok);
         let known = self.usages.get(record.name());
@@ -277,13 +277,13 @@ impl<'a> Monitor<'a> {
         // A full disk may have stopped the API server. The record has the capacity from before any expansion.
         let requested = volume.as_ref().and_then(local_volumes::capacity).or(before.map(|it| it.requested));
         let (requested, began) = (requested.or_else(|| local_volumes::bytes(&record.capacity))?, Instant::now());
-        let used = timeout(WALK_TIMEOUT, disk_guard::walk(&record.path)).await.ok().flatten();
+        let used = timeout(WALK_TIMEOUT, disk_guard::measure_volume(&record.path)).await.ok().flatten();
         let used = used.or(before.map(|it| it.used)).unwrap_or_default();
         let last = self.read_filesystem(&record.path).await?.record_measurement(requested, used, before, free_before);
         if let Some(claim) = volume.as_ref().and_then(api::volumes::claim_ref) {
             self.report(record, claim, &last, &mut warned);
         }
-        metrics::local_volume_usage(&record.claim, Some([used[0], requested]));
+        metrics::set_local_volume_usage(&record.claim, Some([used[0], requested]));
         let (claim, at) = (record.claim.clone(), Instant::now());
         self.usages.insert(record.name().to_owned(), Usage { claim, last, at, duration: at - began, warned });
         Some(())
@@ -299,11 +299,11 @@ impl<'a> Monitor<'a> {
                  enforce sizes, and the disk of node {} has {shown_free} left.",
                 record.node
             );
-            self.events.object(claim, Type::Warning, "VolumeOverRequest", &message);
+            self.events.record_for_object(claim, Type::Warning, "VolumeOverRequest", &message);
             *warned = Some(Instant::now());
         } else if used <= requested && warned.take().is_some() {
             let message = format!("The volume uses {shown_used} of its request of {shown_request}.");
-            self.events.object(claim, Type::Normal, "VolumeWithinRequest", &message);
+            self.events.record_for_object(claim, Type::Normal, "VolumeWithinRequest", &message);
         }
     }
 }

@@ -16,7 +16,7 @@ pub enum Error {
 }
 
 /// Returns the last value of `key` in a file of `KEY = VALUE` lines, without quotes.
-pub fn setting<'a>(text: &'a str, key: &str) -> Option<&'a str> {
+pub fn config_value<'a>(text: &'a str, key: &str) -> Option<&'a str> {
     let mut pairs = text.lines().filter_map(|line| line.split_once('='));
     pairs.rfind(|(name, _)| name.trim() == key).map(|(_, value)| value.trim().trim_matches('"'))
 }
@@ -24,13 +24,13 @@ pub fn setting<'a>(text: &'a str, key: &str) -> Option<&'a str> {
 /// Returns the label that the containers which mount `volume` agree on. `default` is the policy's container file label.
 ///
 /// The result is `None` if the pod opts out, or sets no level so that the runtime picks a random one.
-pub fn of_volume(pod: &Pod, volume: &str, default: &str) -> Result<Option<String>, Error> {
+pub fn volume_label(pod: &Pod, volume: &str, default: &str) -> Result<Option<String>, Error> {
     let policy = pod.spec.as_ref().and_then(|spec| spec.security_context.as_ref()?.se_linux_change_policy.as_deref());
-    if policy == Some("Recursive") { Ok(None) } else { of_containers(pod, volume, default) }
+    if policy == Some("Recursive") { Ok(None) } else { common_container_label(pod, volume, default) }
 }
 
 /// Like [`volume_label`], whatever the pod's `seLinuxChangePolicy`.
-pub fn of_containers(pod: &Pod, volume: &str, default: &str) -> Result<Option<String>, Error> {
+pub fn common_container_label(pod: &Pod, volume: &str, default: &str) -> Result<Option<String>, Error> {
     let context = pod.spec.as_ref().and_then(|spec| spec.security_context.as_ref());
     let mut labels = BTreeSet::new();
     for container in spec::init_and_regular_containers(pod) {
@@ -70,7 +70,7 @@ mod tests {
             |(name, options)| json!({"securityContext": {"seLinuxOptions": options}, "volumeMounts": [{"name": name}]}),
         );
         let pod = json!({"spec": {"securityContext": pod_context, "containers": containers}});
-        of_volume(&serde_json::from_value(pod).expect("a pod"), "v", "u:r:file_t:s0")
+        volume_label(&serde_json::from_value(pod).expect("a pod"), "v", "u:r:file_t:s0")
     }
 
     #[test]
@@ -90,9 +90,9 @@ mod tests {
     fn settings_are_found_among_comments_and_similar_keys() {
         for (start, end) in [("", ""), ("", "\r\n#file=x\r\n"), ("file=old\n", "\nro_file = y\n=")] {
             for line in ["file=a:b", " file = \"a:b\" "] {
-                assert_eq!(setting(&format!("{start}{line}{end}"), "file"), Some("a:b"));
+                assert_eq!(config_value(&format!("{start}{line}{end}"), "file"), Some("a:b"));
             }
         }
-        assert_eq!(setting("", "file"), None);
+        assert_eq!(config_value("", "file"), None);
     }
 }

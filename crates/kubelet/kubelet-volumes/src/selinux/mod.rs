@@ -23,21 +23,21 @@ const ACCESS_MODES: [(&str, &str); 4] =
     [("ReadWriteMany", "RWX"), ("ReadOnlyMany", "ROX"), ("ReadWriteOnce", "RWO"), ("ReadWriteOncePod", "RWOP")];
 
 #[derive(Deserialize, Serialize)]
-struct Reservation {
+struct LabelReservation {
     /// The driver and the volume handle.
     volume: String,
     label: Option<String>,
     is_mount_option: bool,
 }
 
-impl Reservation {
+impl LabelReservation {
     /// Returns the context that the volume is mounted with.
     fn context(&self) -> Option<&str> {
         self.label.as_deref().filter(|_| self.is_mount_option)
     }
 }
 
-impl Checkpoint for Reservation {
+impl Checkpoint for LabelReservation {
     const FOLDER: &str = "selinux";
 }
 
@@ -52,20 +52,20 @@ pub fn is_enabled() -> bool {
 fn default_label() -> Option<String> {
     let contexts = daemon::text::read_lossy("/usr/share/containers/selinux/contexts").ok().or_else(|| {
         let config = daemon::text::read_lossy("/etc/selinux/config").ok()?;
-        let policy = label::setting(&config, "SELINUXTYPE")?;
+        let policy = label::config_value(&config, "SELINUXTYPE")?;
         daemon::text::read_lossy(format!("/etc/selinux/{policy}/contexts/lxc_contexts")).ok()
     })?;
-    label::setting(&contexts, "file").map(str::to_owned)
+    label::config_value(&contexts, "file").map(str::to_owned)
 }
 
 /// Returns the context that [`reserve_label`] chose for a volume of a pod.
 pub fn mount_context(pod_dir: &Path, name: &str) -> Option<String> {
-    checkpoint::read::<Reservation>(pod_dir, name)?.context().map(str::to_owned)
+    checkpoint::read::<LabelReservation>(pod_dir, name)?.context().map(str::to_owned)
 }
 
 /// How a pod can use a volume, given the pods that use it already.
 #[derive(Debug, PartialEq, Eq)]
-enum Sharing<'a> {
+enum VolumeSharing<'a> {
     /// The volume is, or will be, mounted with this context.
     Context(&'a str),
     /// The runtime relabels the files.
@@ -75,17 +75,21 @@ enum Sharing<'a> {
 }
 
 /// Decides for a pod that needs `label`. `wants_context` is whether it would mount an unused volume with that label.
-fn decide_sharing<'a>(label: Option<&'a str>, wants_context: bool, others: &'a [Reservation]) -> Sharing<'a> {
-    if let Some(mounted) = others.iter().find_map(Reservation::context) {
-        return if label == Some(mounted) { Sharing::Context(mounted) } else { Sharing::Conflict(mounted) };
+fn decide_sharing<'a>(
+    label: Option<&'a str>,
+    wants_context: bool,
+    others: &'a [LabelReservation],
+) -> VolumeSharing<'a> {
+    if let Some(mounted) = others.iter().find_map(LabelReservation::context) {
+        return if label == Some(mounted) { VolumeSharing::Context(mounted) } else { VolumeSharing::Conflict(mounted) };
     }
     match label.filter(|_| wants_context) {
-        Some(label) if others.is_empty() => Sharing::Context(label),
+        Some(label) if others.is_empty() => VolumeSharing::Context(label),
         // Only a pod from before the gate was on has a label without a context.
         Some(_) if others.iter().all(|other| other.label.as_deref() != label) => {
-            Sharing::Conflict(others.iter().find_map(|other| other.label.as_deref()).unwrap_or_default())
+            VolumeSharing::Conflict(others.iter().find_map(|other| other.label.as_deref()).unwrap_or_default())
         }
-        _ => Sharing::Relabel,
+        _ => VolumeSharing::Relabel,
     }
 }
 
@@ -93,7 +97,7 @@ fn decide_sharing<'a>(label: Option<&'a str>, wants_context: bool, others: &'a [
 /// covers pods that have no record, because they started before the driver had that support.
 ///
 /// Fails for a volume that gets a context if the label is invalid, or differs between containers or from another pod's.
-pub fn reserve(
+pub fn reserve_label(
     settings: &Settings,
     pod: &Pod,
     name: &str,
@@ -102,13 +106,13 @@ pub fn reserve(
 ) -> Result<()> {
     static LOCK: parking_lot::Mutex<()> = parking_lot::Mutex::new(());
     let pod_dir = settings.pod_dir(podsync::pod::uid(pod));
-    if !is_enabled() || checkpoint::read::<Reservation>(&pod_dir, name).is_some() {
+    if !is_enabled() || checkpoint::read::<LabelReservation>(&pod_dir, name).is_some() {
         return Ok(());
     }
     let Some((spec, default)) = volume.spec.as_ref().zip(default_label()) else { return Ok(()) };
     let Some((csi, modes)) = spec.csi.as_ref().zip(spec.access_modes.as_ref()) else { return Ok(()) };
     let mode = ACCESS_MODES.iter().find(|(long, _)| modes.iter().any(|mode| mode == long)).map_or("", |it| it.1);
-    let wants_context = mode == "RWOP" || settings.is_on(Gate::SELinuxMount);
+    let wants_context = mode == "RWOP" || settings.is_gate_enabled(Gate::SELinuxMount);
     let (id, plugin) = (format!("{}^{}", csi.driver, csi.volume_handle), format!("kubernetes.io/csi/{}", csi.driver));
     let report = |error: Error, is_fatal: bool| {
         let (kind, plugin) = match error {
@@ -119,46 +123,46 @@ pub fn reserve(
         metrics::selinux(&format!("{kind}_{}", if is_fatal { "errors" } else { "warnings" }), mode, plugin);
         if is_fatal { Err(error.to_string()) } else { Ok(()) }
     };
-    let mut label = label::of_volume(pod, name, &default).or_else(|it| report(it, wants_context).map(|()| None))?;
+    let mut label = label::volume_label(pod, name, &default).or_else(|it| report(it, wants_context).map(|()| None))?;
 
     let _guard = LOCK.lock();
-    let mut others = checkpoint::read_all_pods::<Reservation>(&settings.pods_dir());
+    let mut others = checkpoint::read_all_pods::<LabelReservation>(&settings.pods_dir());
     others.retain(|other| other.volume == id);
     if !wants_context && others.iter().any(|other| other.context().is_some()) {
         // With the gate off, `Recursive` changes nothing, so it must not keep a pod from a volume that has its label.
-        label = label::of_containers(pod, name, &default).unwrap_or_default();
+        label = label::common_container_label(pod, name, &default).unwrap_or_default();
     }
     let conflict = |other: &str| {
         let name = volume.metadata.name.clone().unwrap_or_default();
         Error::Conflict(name, other.to_owned(), label.clone().unwrap_or_default())
     };
     let sharing = if others.is_empty() && wants_context && is_mounted_without_context() {
-        Sharing::Relabel
+        VolumeSharing::Relabel
     } else {
         decide_sharing(label.as_deref(), wants_context, &others)
     };
     let differing = others.iter().find(|other| other.label != label);
     match (&sharing, differing) {
-        (Sharing::Conflict(other), _) => report(conflict(other), true)?,
+        (VolumeSharing::Conflict(other), _) => report(conflict(other), true)?,
         (_, Some(other)) => report(conflict(other.label.as_deref().unwrap_or_default()), false)?,
         _ if others.is_empty() && label.is_some() => metrics::selinux("volumes_admitted", mode, Some(&plugin)),
         _ => {}
     }
-    let is_mount_option = matches!(sharing, Sharing::Context(_));
-    checkpoint::write(&pod_dir, name, &Reservation { volume: id, label, is_mount_option })
+    let is_mount_option = matches!(sharing, VolumeSharing::Context(_));
+    checkpoint::write(&pod_dir, name, &LabelReservation { volume: id, label, is_mount_option })
 }
 
 #[cfg(test)]
 mod tests {
-    use super::Sharing::{Conflict, Context, Relabel};
+    use super::VolumeSharing::{Conflict, Context, Relabel};
     use super::*;
 
-    fn user(label: Option<&str>, is_mount_option: bool) -> [Reservation; 1] {
-        [Reservation { volume: String::new(), label: label.map(str::to_owned), is_mount_option }]
+    fn user(label: Option<&str>, is_mount_option: bool) -> [LabelReservation; 1] {
+        [LabelReservation { volume: String::new(), label: label.map(str::to_owned), is_mount_option }]
     }
 
     /// Decides for pods with the labels `a`, `b` and none.
-    fn outcomes(wants_context: bool, others: &[Reservation]) -> [Sharing<'_>; 3] {
+    fn outcomes(wants_context: bool, others: &[LabelReservation]) -> [VolumeSharing<'_>; 3] {
         [Some("a"), Some("b"), None].map(|label| decide_sharing(label, wants_context, others))
     }
 

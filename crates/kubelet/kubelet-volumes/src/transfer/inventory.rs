@@ -48,10 +48,10 @@ fn fingerprint(salt: &str, path: &Path, found: &Metadata) -> [u8; 8] {
 
 /// Writes the sorted fingerprints of the files below `top` to `file`.
 pub fn write_inventory(top: &Path, salt: &str, file: &Path) -> Result<()> {
-    take_before(top, salt, file, jiff::Timestamp::now().as_second() - SETTLE_SECONDS)
+    write_settled_files(top, salt, file, jiff::Timestamp::now().as_second() - SETTLE_SECONDS)
 }
 
-fn take_before(top: &Path, salt: &str, file: &Path, settled: i64) -> Result<()> {
+fn write_settled_files(top: &Path, salt: &str, file: &Path, settled: i64) -> Result<()> {
     let mut all = Vec::new();
     // A file that is left out counts as changed, so errors do no harm.
     let _ = walk(top, |path, found| {
@@ -63,7 +63,7 @@ fn take_before(top: &Path, salt: &str, file: &Path, settled: i64) -> Result<()> 
 }
 
 /// Lists the files that are not in the inventory, and removes that. Returns `None` if it is gone or the list is too long.
-pub fn changes(top: &Path, salt: &str, file: &Path) -> Option<Vec<u8>> {
+pub fn changed_files(top: &Path, salt: &str, file: &Path) -> Option<Vec<u8>> {
     let (known, mut list) = (std::fs::read(file).ok()?, Vec::new());
     let _ = std::fs::remove_file(file);
     let walked = walk(top, |path, found| {
@@ -93,7 +93,7 @@ pub fn link_digest(top: &Path) -> io::Result<u64> {
 }
 
 /// Removes files until none has two names. rsync creates hard links, but never separates them.
-pub fn remove_linked(top: &Path) -> io::Result<()> {
+pub fn remove_hard_links(top: &Path) -> io::Result<()> {
     walk(top, |path, found| if found.nlink() > 1 { std::fs::remove_file(top.join(path)) } else { Ok(()) })
 }
 
@@ -110,14 +110,14 @@ mod tests {
         fs::create_dir_all(top.join("a")).expect("writable");
         ["#forged", "same", "a/moved"].into_iter().for_each(|name| fs::write(top.join(name), "1").expect("writable"));
         let before = top.join("#forged").metadata().expect("present");
-        take_before(&top, "salt", &file, i64::MAX).expect("taken");
+        write_settled_files(&top, "salt", &file, i64::MAX).expect("taken");
         while top.join("#forged").metadata().is_ok_and(|now| now.ctime_nsec() == before.ctime_nsec()) {
             fs::write(top.join("#forged"), "2").expect("writable");
         }
         let reset = fs::File::open(top.join("#forged")).and_then(|it| it.set_modified(before.modified()?));
         reset.and_then(|()| fs::rename(top.join("a"), top.join("b"))).expect("writable");
-        assert_eq!(changes(&top, "salt", &file).as_deref(), Some(&b"./#forged\0./b/moved\0"[..]));
-        assert_eq!(changes(&top, "salt", &file), None, "without an inventory, all files are verified");
+        assert_eq!(changed_files(&top, "salt", &file).as_deref(), Some(&b"./#forged\0./b/moved\0"[..]));
+        assert_eq!(changed_files(&top, "salt", &file), None, "without an inventory, all files are verified");
     }
 
     #[test]
@@ -125,8 +125,8 @@ mod tests {
         let dir = tempfile::tempdir().expect("a temporary directory");
         let (top, file) = (dir.path().join("top"), dir.path().join("inventory"));
         fs::create_dir(&top).and_then(|()| fs::write(top.join("new"), "")).expect("writable");
-        take_before(&top, "salt", &file, top.join("new").metadata().expect("present").ctime()).expect("taken");
-        assert_eq!(changes(&top, "salt", &file).as_deref(), Some(&b"./new\0"[..]));
+        write_settled_files(&top, "salt", &file, top.join("new").metadata().expect("present").ctime()).expect("taken");
+        assert_eq!(changed_files(&top, "salt", &file).as_deref(), Some(&b"./new\0"[..]));
     }
 
     #[test]
@@ -143,7 +143,7 @@ mod tests {
         assert_eq!(digest(&[("a", "c"), ("b", "d")]), digest(&[("b", "d"), ("a", "c")]));
         assert_ne!(digest(&[("a", "c"), ("b", "d")]), digest(&[("a", "d"), ("b", "c")]));
         let linked = tree(&[("a", "c")]);
-        remove_linked(linked.path()).expect("writable");
+        remove_hard_links(linked.path()).expect("writable");
         assert_eq!(link_digest(linked.path()).expect("readable"), digest(&[]));
     }
 }

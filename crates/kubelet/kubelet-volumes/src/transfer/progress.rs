@@ -3,7 +3,7 @@
 use local_volumes::moves::Progress;
 
 /// rsync prints this, and nothing else, for each file that differs.
-pub const CHANGED: &str = "changed ";
+pub const CHANGED_FILE_PREFIX: &str = "changed ";
 const MAX_MESSAGES: usize = 10;
 const MAX_LINE_BYTES: usize = 1024;
 
@@ -29,7 +29,7 @@ impl Parser {
         let bytes = words.next().and_then(|word| word.parse().ok());
         if let Some(bytes) = bytes.filter(|_| words.next().is_some_and(|word| word.ends_with('%'))) {
             self.progress.bytes = bytes;
-        } else if line.starts_with(CHANGED) {
+        } else if line.starts_with(CHANGED_FILE_PREFIX) {
             self.progress.changes += 1;
         } else if !line.is_empty() && self.progress.messages.len() < MAX_MESSAGES {
             self.progress.messages.push(line);

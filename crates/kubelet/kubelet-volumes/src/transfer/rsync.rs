@@ -17,8 +17,8 @@ use tokio::process::{Child, Command};
 use tokio::time::{interval, timeout};
 
 use super::PrivateMount;
-use super::progress::{CHANGED, Parser};
-use crate::provisioned::receivers::Receiver;
+use super::progress::{CHANGED_FILE_PREFIX, Parser};
+use crate::provisioned::receivers::ReceiverGuard;
 use crate::volume::Result;
 
 const DAEMON_CONFIG: &str = "use chroot = yes\nuid = 0\ngid = 0\nnumeric ids = yes\nmunge symlinks = no\n\
@@ -76,7 +76,7 @@ impl Pass {
 pub struct Copy {
     view: PrivateMount,
     /// The comparison mode and the write access to the volume. Set only on the receiving side.
-    receiving: Option<(Pass, Receiver)>,
+    receiving: Option<(Pass, ReceiverGuard)>,
 }
 
 impl Copy {
@@ -85,7 +85,7 @@ impl Copy {
         Ok(Self { view, receiving: None })
     }
 
-    pub(super) fn receiver(view: PrivateMount, pass: Pass, receiver: Receiver) -> Self {
+    pub(super) fn receiver(view: PrivateMount, pass: Pass, receiver: ReceiverGuard) -> Self {
         Self { view, receiving: Some((pass, receiver)) }
     }
 
@@ -95,7 +95,7 @@ impl Copy {
         let token = self.receiving.as_ref().map_or_else(CancellationToken::new, |(_, it)| it.token.clone());
         let mut parser = Parser::default();
         let code = match token.run_until_cancelled(self.spawn(&mut input)).await {
-            Some(Ok(child)) => supervise(child, &token, &mut input, &mut output, &mut parser).await,
+            Some(Ok(child)) => relay_until_exit(child, &token, &mut input, &mut output, &mut parser).await,
             Some(Err(error)) => Err(error),
             None => Err(io::ErrorKind::Interrupted.into()),
         };
@@ -124,7 +124,7 @@ impl Copy {
                 tokio::fs::write(self.view.0.path().join(LIST_FILE), list).await?;
             }
             command.args(["-c", CLIENT_SCRIPT, "sh"]).args(OPTIONS.split_whitespace()).args(pass.options());
-            command.arg(format!("--out-format={CHANGED}%i")).args(["rsync://source/volume/", "data/"]);
+            command.arg(format!("--out-format={CHANGED_FILE_PREFIX}%i")).args(["rsync://source/volume/", "data/"]);
         } else {
             command.args(["--server", "--daemon", "--config=rsyncd.conf", "."]);
         }
@@ -139,7 +139,7 @@ impl Copy {
 }
 
 /// Relays the child's streams, and returns its exit code after all its processes have ended.
-async fn supervise(
+async fn relay_until_exit(
     mut child: Child,
     token: &CancellationToken,
     input: &mut (impl AsyncRead + Unpin),
@@ -163,7 +163,7 @@ async fn supervise(
             tokio::select! {
                 count = stdout.read(&mut data) => match count? {
                     0 => return io::Result::Ok(()),
-                    count => send(output, DATA_FRAME, &data[..count]).await?,
+                    count => send_frame(output, DATA_FRAME, &data[..count]).await?,
                 },
                 count = stderr.read(&mut text), if has_text => match count? {
                     0 => has_text = false,
@@ -190,10 +190,10 @@ async fn supervise(
 }
 
 async fn send_progress(output: &mut (impl AsyncWrite + Unpin), progress: &Progress) -> io::Result<()> {
-    send(output, PROGRESS_FRAME, json!(progress).to_string().as_bytes()).await
+    send_frame(output, PROGRESS_FRAME, json!(progress).to_string().as_bytes()).await
 }
 
-async fn send(output: &mut (impl AsyncWrite + Unpin), kind: u8, payload: &[u8]) -> io::Result<()> {
+async fn send_frame(output: &mut (impl AsyncWrite + Unpin), kind: u8, payload: &[u8]) -> io::Result<()> {
     let length = u32::try_from(payload.len()).map_err(io::Error::other)?.to_be_bytes();
     output.write_all(&[&[kind][..], &length, payload].concat()).await?;
     output.flush().await

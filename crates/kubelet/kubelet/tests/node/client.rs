@@ -7,7 +7,7 @@ use futures::{SinkExt, StreamExt};
 use http::Request;
 use http_body_util::{BodyExt, Empty};
 use hyper_util::rt::TokioIo;
-use pki::Pair;
+use pki::CertAndKey;
 use rustls_pki_types::pem::PemObject;
 use rustls_pki_types::{CertificateDer, PrivateKeyDer, ServerName};
 use tokio::net::TcpStream;
@@ -25,7 +25,7 @@ pub struct Client {
 }
 
 impl Client {
-    pub fn new(env: &Env, identity: Option<&Pair>) -> Client {
+    pub fn new(env: &Env, identity: Option<&CertAndKey>) -> Client {
         let mut roots = rustls::RootCertStore::empty();
         let ca = CertificateDer::from_pem_slice(env.authority.cert_pem().as_bytes()).expect("a certificate");
         roots.add(ca).expect("an authority");

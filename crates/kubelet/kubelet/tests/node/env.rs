@@ -5,7 +5,7 @@ use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
 
 use jiff::Timestamp;
-use pki::{Authority, Leaf, Pair};
+use pki::{Authority, CertAndKey, Leaf};
 
 use crate::image;
 
@@ -58,11 +58,11 @@ impl Env {
         self.dir.path().join(name)
     }
 
-    pub fn client(&self, user: &str, group: Option<&str>) -> Pair {
+    pub fn client(&self, user: &str, group: Option<&str>) -> CertAndKey {
         self.authority.issue(&Leaf::client(user, group), Timestamp::now()).expect("a certificate")
     }
 
-    fn write_files(&self, ca: &Pair, api: &str, now: Timestamp) {
+    fn write_files(&self, ca: &CertAndKey, api: &str, now: Timestamp) {
         let write = |name: &str, text: &str| {
             let path = self.path(name);
             std::fs::create_dir_all(path.parent().expect("inside")).expect("writable");

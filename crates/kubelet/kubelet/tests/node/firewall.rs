@@ -30,8 +30,8 @@ fn neighbours_cannot_reach_loopback_services() {
             |seconds| neighbour.run(move || TcpStream::connect_timeout(&address, Duration::from_secs(seconds)).is_ok());
         for _ in 0..2 {
             assert!(connects(30));
-            kubelet::firewall::ensure().await.expect("iptables is installed");
-            kubelet::firewall::ensure().await.expect("iptables is installed");
+            kubelet::firewall::ensure_chains().await.expect("iptables is installed");
+            kubelet::firewall::ensure_chains().await.expect("iptables is installed");
             assert!(!connects(1));
             assert!(TcpStream::connect(address).is_ok());
             assert_eq!(command("iptables -S INPUT").matches("-A INPUT").count(), 1);

@@ -187,7 +187,7 @@ async fn port_forward(admin: &Client) {
         let frame = encoder.syn_stream(stream, &headers, kind == "error");
         socket.send(Message::Binary(frame)).await.expect("sent");
     }
-    let request = spdy::data(3, b"GET /index.html HTTP/1.0\r\n\r\n", true);
+    let request = spdy::data_frame(3, b"GET /index.html HTTP/1.0\r\n\r\n", true);
     socket.send(Message::Binary(request)).await.expect("sent");
     let (mut decoder, mut answer) = (Decoder::default(), Vec::new());
     'read: while let Some(Ok(message)) = socket.next().await {

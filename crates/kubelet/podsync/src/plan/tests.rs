@@ -8,7 +8,7 @@ struct Case {
     runtime: PodRuntime,
     sync_state: SyncState,
     probes: BTreeMap<String, ProbeResults>,
-    stage: Stage,
+    stage: PodLifecycle,
     second: i64,
 }
 
@@ -18,7 +18,7 @@ fn case(spec: Value) -> Case {
         runtime: PodRuntime { sandboxes: vec![sandbox("sb", true)], containers: Vec::new() },
         sync_state: SyncState::default(),
         probes: BTreeMap::new(),
-        stage: Stage::Run,
+        stage: PodLifecycle::Run,
         second: 100,
     }
 }
@@ -30,7 +30,7 @@ impl Case {
     }
 
     fn plan(&self) -> Plan {
-        plan(&Input {
+        plan_pod_actions(&PlanInput {
             pod: &self.pod,
             stage: &self.stage,
             runtime: &self.runtime,
@@ -329,7 +329,7 @@ fn a_new_sandbox_does_not_repeat_what_succeeded_in_the_old() {
 #[test]
 fn termination_stops_sidecars_last() {
     let mut ending = case(with_init()).with(vec![running("a", 0), running("s", 0)]);
-    ending.stage = Stage::Terminate { grace_seconds: 7, failed: None };
+    ending.stage = PodLifecycle::Terminate { grace_seconds: 7, failed: None };
     assert_eq!(ending.words(), "kill a-0");
     assert_eq!(ending.plan().kills[0].grace_seconds, 7);
     ending.runtime.containers[0] = exited("a", 0, 0, 60);
@@ -356,7 +356,7 @@ fn the_deadline_wakes_the_worker() {
     case.pod.status = Some(serde_json::from_value(json!({"startTime": at(90).to_string()})).expect("a status"));
     assert_eq!(case.plan().wake_at, Some(at(120)));
     case.pod.status.get_or_insert_default().phase = Some("Succeeded".into());
-    assert_eq!(deadline(&case.pod), None);
+    assert_eq!(active_deadline(&case.pod), None);
 }
 
 fn ruled(action: &str) -> Value {
@@ -438,7 +438,7 @@ fn a_sidecar_runs_its_hook_at_once_and_gets_the_remaining_grace() {
     let sidecar = json!({"name": "s", "image": "i", "restartPolicy": "Always", "lifecycle": {"preStop": {}}});
     let mut ending = case(json!({"initContainers": [sidecar], "containers": [{"name": "a", "image": "i"}]}));
     ending = ending.with(vec![running("a", 0), running("s", 0)]);
-    ending.stage = Stage::Terminate { grace_seconds: 8, failed: None };
+    ending.stage = PodLifecycle::Terminate { grace_seconds: 8, failed: None };
     let kills = |case: &Case| Vec::from_iter(case.plan().kills.iter().map(|kill| (kill.steps, kill.grace_seconds)));
     assert_eq!(kills(&ending), [(KillSteps::HookAndSignal, 8), (KillSteps::Hook, 8)]);
     ending.sync_state.record_kills(&ending.plan(), &ending.runtime, at(100));

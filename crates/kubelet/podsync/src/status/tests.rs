@@ -3,7 +3,7 @@ use std::collections::BTreeMap;
 use serde_json::{Value, json};
 
 use super::*;
-use crate::plan::plan;
+use crate::plan::plan_pod_actions;
 use crate::runtime::PodRuntime;
 use crate::sync_state::SyncState;
 use crate::testing::{at, exited, pod_of, running, sandbox};
@@ -12,12 +12,12 @@ struct Case {
     spec: Value,
     containers: Vec<Container>,
     sync_state: SyncState,
-    stage: Stage,
+    stage: PodLifecycle,
     sandbox_ready: bool,
 }
 
 fn case(spec: Value, containers: Vec<Container>) -> Case {
-    Case { spec, containers, sync_state: SyncState::default(), stage: Stage::Run, sandbox_ready: true }
+    Case { spec, containers, sync_state: SyncState::default(), stage: PodLifecycle::Run, sandbox_ready: true }
 }
 
 impl Case {
@@ -34,7 +34,7 @@ impl Case {
         let runtime =
             PodRuntime { sandboxes: vec![sandbox("sb", self.sandbox_ready)], containers: self.containers.clone() };
         let probes = BTreeMap::new();
-        let input = Input {
+        let input = PlanInput {
             pod: &pod,
             stage: &self.stage,
             runtime: &runtime,
@@ -42,7 +42,7 @@ impl Case {
             probes: &probes,
             now: at(100),
         };
-        status(&input, &plan(&input), &["192.168.0.1".to_owned()], runtime_name)
+        status(&input, &plan_pod_actions(&input), &["192.168.0.1".to_owned()], runtime_name)
     }
 }
 
@@ -152,7 +152,7 @@ fn readiness_waits_for_its_probe() {
 #[test]
 fn a_pod_past_its_deadline_has_failed_once_it_is_down() {
     let mut late = case(one("Always"), vec![exited("a", 0, 137, 99)]);
-    late.stage = Stage::Terminate { grace_seconds: 1, failed: Some(Reason::new("DeadlineExceeded", "late")) };
+    late.stage = PodLifecycle::Terminate { grace_seconds: 1, failed: Some(Reason::new("DeadlineExceeded", "late")) };
     // The pod does not fail while its sandbox is still up.
     let status = late.status();
     assert_eq!((status.phase.as_deref(), status.reason.as_deref()), (Some("Running"), None));
@@ -169,7 +169,7 @@ fn the_exit_code_decides_the_phase_at_node_shutdown_but_not_at_eviction() {
             [("Terminated", 0, "Succeeded"), ("Terminated", 143, "Failed"), ("Evicted", 0, "Failed")]
         {
             let mut stopped = case(one(policy), vec![exited("a", 0, code, 99)]);
-            stopped.stage = Stage::Terminate { grace_seconds: 1, failed: Some(Reason::new(reason, "")) };
+            stopped.stage = PodLifecycle::Terminate { grace_seconds: 1, failed: Some(Reason::new(reason, "")) };
             (stopped.sandbox_ready, stopped.sync_state.stopped) = (false, ["sb".into()].into());
             let status = stopped.status();
             assert_eq!(status.phase.as_deref(), Some(phase), "{policy} {reason} {code}");
@@ -346,7 +346,7 @@ fn a_new_image_restarts_a_container_with_policy_never() {
 #[test]
 fn statuses_are_sorted_and_none_waits_in_a_terminated_pod() {
     let mut late = case(json!({"containers": [{"name": "z"}, {"name": "a"}]}), vec![]);
-    late.stage = Stage::Terminate { grace_seconds: 1, failed: Some(Reason::new("DeadlineExceeded", "")) };
+    late.stage = PodLifecycle::Terminate { grace_seconds: 1, failed: Some(Reason::new("DeadlineExceeded", "")) };
     (late.sandbox_ready, late.sync_state.stopped) = (false, ["sb".into()].into());
     assert!(words(&late.status()).starts_with("Failed; a=exit 137 z=exit 137;"), "{}", words(&late.status()));
 }
@@ -450,7 +450,7 @@ fn container_ids_take_the_runtime_name_without_losing_readiness() {
 #[test]
 fn a_restart_that_a_termination_overtakes_does_not_undo_a_final_state() {
     let terminating = |containers| Case {
-        stage: Stage::Terminate { grace_seconds: 1, failed: None },
+        stage: PodLifecycle::Terminate { grace_seconds: 1, failed: None },
         ..case(one("OnFailure"), containers)
     };
     let old = terminating(vec![exited("a", 0, 0, 50)]).status();

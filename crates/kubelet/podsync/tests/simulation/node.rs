@@ -7,8 +7,8 @@ use k8s_openapi::api::core::v1::{Pod, PodStatus};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use podsync::KillSteps;
 use podsync::{
-    Container, ContainerStart, Exit, Input, Kill, Plan, PodCgroup, PodRuntime, ProbeResults, Reason, Sandbox, Stage,
-    StartJob, State, SyncState, pod as spec,
+    Container, ContainerKill, ContainerStart, Exit, Plan, PlanInput, PodCgroup, PodLifecycle, PodRuntime, ProbeResults,
+    Reason, Sandbox, StartJob, State, SyncState, pod as spec,
 };
 use rand::RngExt as _;
 use rand::rngs::StdRng;
@@ -48,7 +48,7 @@ pub struct Node {
     job: VecDeque<Step>,
     /// The pod as it was when the current job started.
     wanted: Pod,
-    kills: Vec<Kill>,
+    kills: Vec<ContainerKill>,
     stops: Vec<String>,
 }
 
@@ -133,13 +133,16 @@ impl Node {
         if invariants::has_ended(&self.pod.status.clone().unwrap_or_default()) {
             self.ending.get_or_insert(None);
         }
-        let stage = self.ending.clone().map_or(Stage::Run, |failed| Stage::Terminate { grace_seconds: 30, failed });
+        let stage = self
+            .ending
+            .clone()
+            .map_or(PodLifecycle::Run, |failed| PodLifecycle::Terminate { grace_seconds: 30, failed });
         let news = self.sync_state.record_instances(&self.pod, &self.runtime, self.now);
         self.kept.extend(news.into_iter().map(|one| (one.name.clone(), one)));
         self.sync_state.record_specs(&self.pod);
         let Node { pod, runtime, sync_state, probes, now, .. } = &*self;
-        let input = Input { pod, stage: &stage, runtime, sync_state, probes, now: *now };
-        let plan = podsync::plan(&input);
+        let input = PlanInput { pod, stage: &stage, runtime, sync_state, probes, now: *now };
+        let plan = podsync::plan_pod_actions(&input);
         let status = podsync::status(&input, &plan, &["192.168.0.1".to_owned()], "containerd");
         self.is_finished = plan.finished;
         self.report(status)?;
@@ -191,7 +194,7 @@ impl Node {
     /// Advances one of the operations in progress.
     pub fn progress(&mut self, rng: &mut StdRng) -> Result<(), String> {
         if !self.kills.is_empty() && rng.random_bool(0.7) {
-            let Kill { id, steps, .. } = self.kills.swap_remove(rng.random_range(0..self.kills.len()));
+            let ContainerKill { id, steps, .. } = self.kills.swap_remove(rng.random_range(0..self.kills.len()));
             self.sync_state.killing.remove(&id);
             if steps == KillSteps::Hook {
                 self.sync_state.finished_pre_stop.insert(id);

@@ -13,14 +13,14 @@ const METRICS: &str = "autoscaling.alpha.kubernetes.io/metrics";
 const CURRENT_METRICS: &str = "autoscaling.alpha.kubernetes.io/current-metrics";
 const CONDITIONS: &str = "autoscaling.alpha.kubernetes.io/conditions";
 const BEHAVIOR: &str = "autoscaling.alpha.kubernetes.io/behavior";
-const TARGET: &str = "targetCPUUtilizationPercentage";
-const CURRENT: &str = "currentCPUUtilizationPercentage";
+const TARGET_CPU_FIELD: &str = "targetCPUUtilizationPercentage";
+const CURRENT_CPU_FIELD: &str = "currentCPUUtilizationPercentage";
 
 /// The fields of a metric, as pairs of a JSON pointer in v2 and a name in v1.
-type Fields = &'static [(&'static str, &'static str)];
+type FieldMappings = &'static [(&'static str, &'static str)];
 
 /// The fields of each metric source in the spec.
-const SPEC_FIELDS: &[(&str, Fields)] = &[
+const SPEC_FIELDS: &[(&str, FieldMappings)] = &[
     (
         "object",
         &[
@@ -51,7 +51,7 @@ const SPEC_FIELDS: &[(&str, Fields)] = &[
         ],
     ),
 ];
-const RESOURCE_SPEC_FIELDS: Fields = &[
+const RESOURCE_SPEC_FIELDS: FieldMappings = &[
     ("/name", "name"),
     ("/container", "container"),
     ("/target/averageUtilization", "targetAverageUtilization"),
@@ -59,7 +59,7 @@ const RESOURCE_SPEC_FIELDS: Fields = &[
 ];
 
 /// The fields of each metric source in the status.
-const STATUS_FIELDS: &[(&str, Fields)] = &[
+const STATUS_FIELDS: &[(&str, FieldMappings)] = &[
     (
         "object",
         &[
@@ -90,7 +90,7 @@ const STATUS_FIELDS: &[(&str, Fields)] = &[
         ],
     ),
 ];
-const RESOURCE_STATUS_FIELDS: Fields = &[
+const RESOURCE_STATUS_FIELDS: FieldMappings = &[
     ("/name", "name"),
     ("/container", "container"),
     ("/current/averageUtilization", "currentAverageUtilization"),
@@ -99,15 +99,15 @@ const RESOURCE_STATUS_FIELDS: Fields = &[
 
 fn from_storage(mut scaler: Value) -> Value {
     scaler["apiVersion"] = "autoscaling/v1".into();
-    let (metrics, behavior) = (take(&mut scaler, "spec", "metrics"), take(&mut scaler, "spec", "behavior"));
+    let (metrics, behavior) = (take_field(&mut scaler, "spec", "metrics"), take_field(&mut scaler, "spec", "behavior"));
     let (current, conditions) =
-        (take(&mut scaler, "status", "currentMetrics"), take(&mut scaler, "status", "conditions"));
+        (take_field(&mut scaler, "status", "currentMetrics"), take_field(&mut scaler, "status", "conditions"));
     let (cpu, others): (Vec<_>, Vec<_>) = items(&metrics).partition(|m| cpu_utilization(m, "target").is_some());
     if let Some(percent) = cpu.first().and_then(|m| cpu_utilization(m, "target")) {
-        scaler["spec"][TARGET] = percent.clone();
+        scaler["spec"][TARGET_CPU_FIELD] = percent.clone();
     }
     if let Some(percent) = items(&current).find_map(|m| cpu_utilization(m, "current")) {
-        scaler["status"][CURRENT] = percent.clone();
+        scaler["status"][CURRENT_CPU_FIELD] = percent.clone();
     }
     for count in ["currentReplicas", "desiredReplicas"] {
         let status = &mut scaler["status"];
@@ -124,7 +124,7 @@ fn from_storage(mut scaler: Value) -> Value {
         }
     }
     if behavior.is_object() {
-        annotate(&mut scaler, BEHAVIOR, &go_names(&behavior));
+        annotate(&mut scaler, BEHAVIOR, &with_go_field_names(&behavior));
     }
     scaler
 }
@@ -138,7 +138,7 @@ pub(crate) fn to_storage(mut scaler: Value) -> Value {
     let [metrics, current, conditions, behavior] =
         [METRICS, CURRENT_METRICS, CONDITIONS, BEHAVIOR].map(|name| take_annotation(&mut scaler, name));
     let mut wanted: Vec<Value> = items(&metrics).map(|m| metric_to_v2(m, SPEC_FIELDS)).collect();
-    if let Some(percent) = take(&mut scaler, "spec", TARGET).as_i64() {
+    if let Some(percent) = take_field(&mut scaler, "spec", TARGET_CPU_FIELD).as_i64() {
         wanted.push(json!({"type": "Resource", "resource": {"name": "cpu", "target": {
             "type": "Utilization", "averageUtilization": percent}}}));
     }
@@ -146,7 +146,7 @@ pub(crate) fn to_storage(mut scaler: Value) -> Value {
         scaler["spec"]["metrics"] = wanted.into();
     }
     let mut found: Vec<Value> = items(&current).map(|m| metric_to_v2(m, STATUS_FIELDS)).collect();
-    if let Some(percent) = take(&mut scaler, "status", CURRENT).as_i64().filter(|_| found.is_empty()) {
+    if let Some(percent) = take_field(&mut scaler, "status", CURRENT_CPU_FIELD).as_i64().filter(|_| found.is_empty()) {
         found
             .push(json!({"type": "Resource", "resource": {"name": "cpu", "current": {"averageUtilization": percent}}}));
     }
@@ -157,12 +157,12 @@ pub(crate) fn to_storage(mut scaler: Value) -> Value {
         scaler["status"]["conditions"] = conditions;
     }
     if behavior.is_object() {
-        scaler["spec"]["behavior"] = renamed(&behavior, lower_first);
+        scaler["spec"]["behavior"] = rename_fields(&behavior, lower_first);
     }
     scaler
 }
 
-fn take(scaler: &mut Value, part: &str, field: &str) -> Value {
+fn take_field(scaler: &mut Value, part: &str, field: &str) -> Value {
     let part = scaler.get_mut(part).and_then(Value::as_object_mut);
     part.and_then(|part| part.remove(field)).unwrap_or_default()
 }
@@ -183,7 +183,7 @@ fn annotate(scaler: &mut Value, name: &str, value: &Value) {
     annotations[name] = value.to_string().into();
 }
 
-fn metric_to_v1(metric: &Value, sources: &[(&str, Fields)]) -> Value {
+fn metric_to_v1(metric: &Value, sources: &[(&str, FieldMappings)]) -> Value {
     let mut out = json!({"type": metric["type"]});
     for (source, fields) in sources {
         let Some(from) = metric.get(source) else { continue };
@@ -193,7 +193,7 @@ fn metric_to_v1(metric: &Value, sources: &[(&str, Fields)]) -> Value {
     out
 }
 
-fn metric_to_v2(metric: &Value, sources: &[(&str, Fields)]) -> Value {
+fn metric_to_v2(metric: &Value, sources: &[(&str, FieldMappings)]) -> Value {
     let mut out = json!({"type": metric["type"]});
     for (source, fields) in sources {
         let Some(from) = metric.get(source) else { continue };
@@ -214,7 +214,7 @@ fn metric_to_v2(metric: &Value, sources: &[(&str, Fields)]) -> Value {
 }
 
 /// Upstream serializes its internal type here, so all fields are present and have their Go names.
-fn go_names(behavior: &Value) -> Value {
+fn with_go_field_names(behavior: &Value) -> Value {
     const RULES: &[(&str, &str)] = &[
         ("StabilizationWindowSeconds", "stabilizationWindowSeconds"),
         ("SelectPolicy", "selectPolicy"),
@@ -225,7 +225,7 @@ fn go_names(behavior: &Value) -> Value {
         let Some(rules) = rules else { return Value::Null };
         RULES
             .iter()
-            .map(|(go, name)| ((*go).to_owned(), renamed(&rules[name], upper_first)))
+            .map(|(go, name)| ((*go).to_owned(), rename_fields(&rules[name], upper_first)))
             .collect::<Map<_, _>>()
             .into()
     };
@@ -233,12 +233,12 @@ fn go_names(behavior: &Value) -> Value {
 }
 
 /// Renames all fields recursively, and drops null ones.
-fn renamed(value: &Value, name: fn(&str) -> String) -> Value {
+fn rename_fields(value: &Value, name: fn(&str) -> String) -> Value {
     match value {
-        Value::Array(items) => items.iter().map(|item| renamed(item, name)).collect::<Vec<_>>().into(),
+        Value::Array(items) => items.iter().map(|item| rename_fields(item, name)).collect::<Vec<_>>().into(),
         Value::Object(fields) => {
             let present = fields.iter().filter(|(_, value)| !value.is_null());
-            present.map(|(field, value)| (name(field), renamed(value, name))).collect::<Map<_, _>>().into()
+            present.map(|(field, value)| (name(field), rename_fields(value, name))).collect::<Map<_, _>>().into()
         }
         plain => plain.clone(),
     }
@@ -290,7 +290,11 @@ mod tests {
     #[test]
     fn there_and_back() {
         let first = from_storage(full());
-        assert_eq!((&first["spec"][TARGET], &first["status"][CURRENT]), (&json!(60), &json!(40)), "{first:#}");
+        assert_eq!(
+            (&first["spec"][TARGET_CPU_FIELD], &first["status"][CURRENT_CPU_FIELD]),
+            (&json!(60), &json!(40)),
+            "{first:#}"
+        );
         assert_eq!((&first["spec"]["metrics"], &first["spec"]["behavior"]), (&Value::Null, &Value::Null));
         assert_eq!(to_storage(first), full());
     }
@@ -317,7 +321,7 @@ mod tests {
     fn what_was_never_in_the_second_version() {
         let plain = json!({"apiVersion": "autoscaling/v1", "metadata": {"name": "a"}, "spec": {"maxReplicas": 3}});
         assert_eq!(to_storage(plain)["spec"], json!({"maxReplicas": 3}));
-        let wrong = json!({"metadata": {"annotations": {METRICS: "[", BEHAVIOR: "7"}}, "spec": {TARGET: 5}});
+        let wrong = json!({"metadata": {"annotations": {METRICS: "[", BEHAVIOR: "7"}}, "spec": {TARGET_CPU_FIELD: 5}});
         assert_eq!(to_storage(wrong)["spec"]["metrics"].as_array().map(Vec::len), Some(1));
     }
 }

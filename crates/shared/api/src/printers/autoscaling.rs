@@ -5,7 +5,7 @@ use serde_json::Value;
 use super::{NONE, UNKNOWN, UNSET, age, age_column, column, int_or_string, list, number, printer, text};
 use crate::conversion::autoscaling::to_storage;
 use crate::meta;
-use crate::table::{Cells, Column, Printer};
+use crate::table::{CellSource, Column, Printer};
 
 const METRICS_SHOWN: usize = 2;
 
@@ -51,7 +51,7 @@ pub fn horizontal_pod_autoscaler() -> Printer {
 /// Returns the printer for `autoscaling/v1`, which has the same columns as v2.
 pub fn horizontal_pod_autoscaler_v1() -> Printer {
     let v2 = horizontal_pod_autoscaler();
-    let cells = Cells::Builtin(|scaler| horizontal_pod_autoscaler().cells.of(&to_storage(scaler.clone())));
+    let cells = CellSource::Builtin(|scaler| horizontal_pod_autoscaler().cells.of(&to_storage(scaler.clone())));
     Printer { cells, ..v2 }
 }
 

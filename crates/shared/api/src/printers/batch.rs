@@ -3,8 +3,8 @@
 use serde_json::Value;
 
 use super::{
-    Cell, NONE, UNSET, age, age_column, column, condition_is_true, containers, label_selector, list, number, printer,
-    since, text, text_or, with_selector,
+    Cell, NONE, UNSET, age, age_cell, age_column, column, condition_is_true, containers, label_selector, list, number,
+    printer, text, text_or, with_selector,
 };
 use crate::table::Printer;
 use crate::{duration, meta};
@@ -50,7 +50,8 @@ fn completions(job: &Value) -> String {
 
 fn job_duration(job: &Value) -> Cell {
     let Some(start) = meta::time(text(job, "/status/startTime")) else { return "".into() };
-    meta::time(text(job, "/status/completionTime")).map_or(Cell::Age(start), |end| duration::since(start, end).into())
+    meta::time(text(job, "/status/completionTime"))
+        .map_or(Cell::Age(start), |end| duration::age_since(start, end).into())
 }
 
 pub fn cron_job() -> Printer {
@@ -75,7 +76,7 @@ pub fn cron_job() -> Printer {
             text_or(cron, "/spec/timeZone", NONE).into(),
             suspend.into(),
             list(cron, "/status/active").len().into(),
-            if last.is_empty() { NONE.into() } else { since(last) },
+            if last.is_empty() { NONE.into() } else { age_cell(last) },
             age(cron),
         ];
         cells.extend(containers(cron, "/spec/jobTemplate/spec/template/spec"));

@@ -17,7 +17,8 @@ pub fn certificate_signing_request() -> Printer {
     ];
     printer(columns, |request| {
         let requested = request.pointer("/spec/expirationSeconds").and_then(Value::as_i64);
-        let requested = requested.map_or_else(|| NONE.to_owned(), |s| duration::human(SignedDuration::from_secs(s)));
+        let requested =
+            requested.map_or_else(|| NONE.to_owned(), |s| duration::format_age(SignedDuration::from_secs(s)));
         vec![
             meta::name(request).into(),
             age(request),

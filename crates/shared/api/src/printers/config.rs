@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use serde_json::Value;
 
-use super::{age, age_column, column, list, map, printer, size, text};
+use super::{age, age_column, column, list, map, map_len, printer, text};
 use crate::meta;
 use crate::quantity::Quantity;
 use crate::table::Printer;
@@ -34,7 +34,7 @@ pub fn component_status() -> Printer {
 
 pub fn config_map() -> Printer {
     printer(vec![column("Data", "string", "The number of entries."), age_column()], |object| {
-        let entries = size(object, "/data") + size(object, "/binaryData");
+        let entries = map_len(object, "/data") + map_len(object, "/binaryData");
         vec![meta::name(object).into(), entries.into(), age(object)]
     })
 }
@@ -46,7 +46,7 @@ pub fn secret() -> Printer {
         age_column(),
     ];
     printer(columns, |object| {
-        vec![meta::name(object).into(), text(object, "/type").into(), size(object, "/data").into(), age(object)]
+        vec![meta::name(object).into(), text(object, "/type").into(), map_len(object, "/data").into(), age(object)]
     })
 }
 

@@ -2,19 +2,19 @@
 
 use serde_json::Value;
 
-use super::{AGE_DESCRIPTION, boolean, column, condition_is_true, list, printer, text, wide};
+use super::{AGE_DESCRIPTION, boolean, column, condition_is_true, list, printer, text, wide_column};
 use crate::meta;
 use crate::table::Printer;
 
-pub(crate) fn definition() -> Printer {
+pub(crate) fn crd_printer() -> Printer {
     let columns = vec![
         column("Scope", "string", "Whether the custom resources are namespaced or cluster-scoped."),
         column("Versions", "string", "The versions that are served."),
         column("Created At", "date", AGE_DESCRIPTION),
-        wide("Group", "string", "The API group of the custom resources."),
-        wide("Kind", "string", "The kind of the custom resources."),
-        wide("ShortNames", "string", "The short names of the custom resources."),
-        wide("Established", "boolean", "Whether the Established condition is true."),
+        wide_column("Group", "string", "The API group of the custom resources."),
+        wide_column("Kind", "string", "The kind of the custom resources."),
+        wide_column("ShortNames", "string", "The short names of the custom resources."),
+        wide_column("Established", "boolean", "Whether the Established condition is true."),
     ];
     printer(columns, |crd| {
         let short_names = Vec::from_iter(list(crd, "/spec/names/shortNames").iter().filter_map(Value::as_str));

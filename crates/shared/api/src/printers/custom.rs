@@ -3,9 +3,9 @@
 use k8s_openapi::apiextensions_apiserver::pkg::apis::apiextensions::v1::CustomResourceColumnDefinition;
 use serde_json::Value;
 
-use super::{AGE_DESCRIPTION, Cell, name_column, since};
+use super::{AGE_DESCRIPTION, Cell, age_cell, name_column};
 use crate::meta;
-use crate::table::{CellPath, Cells, Column, Printer, as_text};
+use crate::table::{CellPath, CellSource, Column, Printer, as_text};
 
 /// Returns the printer of a custom resource. If the CRD defines no columns, it shows the age.
 pub fn printer_of(columns: &[CustomResourceColumnDefinition]) -> Printer {
@@ -33,20 +33,20 @@ pub fn printer_of(columns: &[CustomResourceColumnDefinition]) -> Printer {
         |c: &CustomResourceColumnDefinition| CellPath { path: c.json_path.parse().ok(), kind: c.type_.clone().into() };
     Printer {
         columns: std::iter::once(name_column()).chain(shown.iter().map(column)).collect(),
-        cells: Cells::Paths(shown.iter().map(path).collect()),
+        cells: CellSource::Paths(shown.iter().map(path).collect()),
     }
 }
 
 pub(crate) fn cells(paths: &[CellPath], object: &Value) -> Vec<Cell> {
     let cell = |cell: &CellPath| {
         let found = cell.path.as_ref().and_then(|path| path.first(object));
-        found.and_then(|value| typed(value, &cell.kind)).unwrap_or(Cell::Fixed(Value::Null))
+        found.and_then(|value| typed_cell(value, &cell.kind)).unwrap_or(Cell::Fixed(Value::Null))
     };
     std::iter::once(meta::name(object).into()).chain(paths.iter().map(cell)).collect()
 }
 
 /// Formats a value for a column of type `kind`. Returns `None` if the value has another type.
-fn typed(value: &Value, kind: &str) -> Option<Cell> {
+fn typed_cell(value: &Value, kind: &str) -> Option<Cell> {
     match (kind, value) {
         ("integer", Value::Number(number)) => {
             // Like Go, this truncates fractions.
@@ -60,7 +60,7 @@ fn typed(value: &Value, kind: &str) -> Option<Cell> {
         ("date", Value::String(time)) if !time.is_empty() && time.parse::<jiff::Timestamp>().is_err() => {
             Some("<invalid>".into())
         }
-        ("date", Value::String(time)) => Some(since(time)),
+        ("date", Value::String(time)) => Some(age_cell(time)),
         _ => None,
     }
 }
@@ -90,7 +90,7 @@ mod tests {
         let check = |kind: &str, path: &str, expected: Value| {
             let printer = printer_of(&[column("C", kind, path)]);
             assert_eq!(
-                crate::table::Line::new(&printer.cells.of(&object)).at(now),
+                crate::table::EncodedCells::new(&printer.cells.of(&object)).values_at(now),
                 [json!("a"), expected],
                 "{kind} {path}"
             );

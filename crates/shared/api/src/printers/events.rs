@@ -2,8 +2,8 @@
 
 use serde_json::Value;
 
-use super::{Cell, column, name_column, number, since, text, text_or, wide};
-use crate::table::{Cells, Printer};
+use super::{Cell, age_cell, column, name_column, number, text, text_or, wide_column};
+use crate::table::{CellSource, Printer};
 use crate::{conversion, meta};
 
 pub fn event() -> Printer {
@@ -12,19 +12,19 @@ pub fn event() -> Printer {
         column("Type", "string", "Type of this event (Normal, Warning), new types could be added in the future"),
         column("Reason", "string", "Why the transition into the object's current status happened."),
         column("Object", "string", "The object that this event is about."),
-        wide("Subobject", "string", "The part of the object that this event is about."),
-        wide("Source", "string", "The component reporting this event."),
+        wide_column("Subobject", "string", "The part of the object that this event is about."),
+        wide_column("Source", "string", "The component reporting this event."),
         column("Message", "string", "A human-readable description of the status of this operation."),
-        wide("First Seen", "string", "The time at which the event was first recorded."),
-        wide("Count", "string", "The number of times this event has occurred."),
+        wide_column("First Seen", "string", "The time at which the event was first recorded."),
+        wide_column("Count", "string", "The number of times this event has occurred."),
         crate::table::Column { priority: 1, ..name_column() },
     ];
-    Printer { columns, cells: Cells::Builtin(cells) }
+    Printer { columns, cells: CellSource::Builtin(cells) }
 }
 
 /// Like [`event`], for the `events.k8s.io` group.
-pub fn events_event() -> Printer {
-    let cells = Cells::Builtin(|served| cells(&conversion::events::to_storage(served.clone())));
+pub fn events_v1_event() -> Printer {
+    let cells = CellSource::Builtin(|served| cells(&conversion::events::to_storage(served.clone())));
     Printer { cells, ..event() }
 }
 
@@ -40,14 +40,14 @@ fn cells(event: &Value) -> Vec<Cell> {
     let name = text(event, "/involvedObject/name");
     let object = if name.is_empty() { kind } else { format!("{kind}/{name}") };
     vec![
-        since(last),
+        age_cell(last),
         text(event, "/type").into(),
         text(event, "/reason").into(),
         object.into(),
         text(event, "/involvedObject/fieldPath").into(),
         source(event).into(),
         text(event, "/message").trim().into(),
-        since(first),
+        age_cell(first),
         count.into(),
         meta::name(event).into(),
     ]

@@ -6,7 +6,7 @@ use serde_json::Value;
 
 use super::{
     NONE, UNKNOWN, UNSET, age, age_column, at_most_three, column, label_selector, labels, list, number, printer, text,
-    text_or, wide,
+    text_or, wide_column,
 };
 use crate::meta;
 use crate::table::Printer;
@@ -18,7 +18,7 @@ pub fn service() -> Printer {
         column("External-IP", "string", "Addresses from outside the cluster that reach the service."),
         column("Port(s)", "string", "The list of ports that are exposed by this service."),
         age_column(),
-        wide("Selector", "string", "Route service traffic to pods with labels matching this selector."),
+        wide_column("Selector", "string", "Route service traffic to pods with labels matching this selector."),
     ];
     printer(columns, |service| {
         vec![

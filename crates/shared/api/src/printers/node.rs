@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use serde_json::Value;
 
 use super::{
-    Cell, NONE, UNKNOWN, age, age_column, boolean, column, condition, list, map, printer, text, text_or, wide,
+    Cell, NONE, UNKNOWN, age, age_column, boolean, column, condition, list, map, printer, text, text_or, wide_column,
 };
 use crate::meta;
 use crate::table::Printer;
@@ -19,11 +19,11 @@ pub fn node() -> Printer {
         column("Roles", "string", "The roles of the node"),
         age_column(),
         column("Version", "string", "Kubelet Version reported by the node."),
-        wide("Internal-IP", "string", "List of addresses reachable to the node."),
-        wide("External-IP", "string", "List of addresses reachable to the node."),
-        wide("OS-Image", "string", "OS Image reported by the node from /etc/os-release."),
-        wide("Kernel-Version", "string", "Kernel Version reported by the node from 'uname -r'."),
-        wide("Container-Runtime", "string", "ContainerRuntime Version reported by the node."),
+        wide_column("Internal-IP", "string", "List of addresses reachable to the node."),
+        wide_column("External-IP", "string", "List of addresses reachable to the node."),
+        wide_column("OS-Image", "string", "OS Image reported by the node from /etc/os-release."),
+        wide_column("Kernel-Version", "string", "Kernel Version reported by the node from 'uname -r'."),
+        wide_column("Container-Runtime", "string", "ContainerRuntime Version reported by the node."),
     ];
     printer(columns, cells)
 }

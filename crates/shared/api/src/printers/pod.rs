@@ -7,7 +7,7 @@ use serde_json::Value;
 
 use super::{
     Cell, NONE, age, age_column, boolean, column, condition, condition_is_true, list, number, printer, text, text_or,
-    wide,
+    wide_column,
 };
 use crate::meta;
 use crate::table::Printer;
@@ -23,10 +23,10 @@ pub fn pod() -> Printer {
              pod has restarted.",
         ),
         age_column(),
-        wide("IP", "string", "podIP address allocated to the pod. Routable at least within the cluster."),
-        wide("Node", "string", "NodeName indicates in which node this pod is scheduled."),
-        wide("Nominated Node", "string", "The node on which the pod may be scheduled after a preemption."),
-        wide("Readiness Gates", "string", "The number of satisfied readiness gates out of the total."),
+        wide_column("IP", "string", "podIP address allocated to the pod. Routable at least within the cluster."),
+        wide_column("Node", "string", "NodeName indicates in which node this pod is scheduled."),
+        wide_column("Nominated Node", "string", "The node on which the pod may be scheduled after a preemption."),
+        wide_column("Readiness Gates", "string", "The number of satisfied readiness gates out of the total."),
     ];
     printer(columns, cells)
 }

@@ -2,7 +2,7 @@
 
 use serde_json::Value;
 
-use super::{NONE, age, age_column, column, condition_is_true, labels, printer, since, text, text_or, wide};
+use super::{NONE, age, age_cell, age_column, column, condition_is_true, labels, printer, text, text_or, wide_column};
 use crate::meta;
 use crate::table::Printer;
 
@@ -18,13 +18,13 @@ pub fn pod_certificate_request() -> Printer {
         column("NodeName", "string", "The node that runs the pod."),
         column("SignerName", "string", "The name of the requested signer."),
         column("State", "string", "Pending, Issued, Denied or Failed."),
-        wide("UnverifiedUserAnnotations", "string", "The annotations from the pod's volume."),
+        wide_column("UnverifiedUserAnnotations", "string", "The annotations from the pod's volume."),
     ];
     printer(columns, |request| {
         let names = ["podName", "serviceAccountName", "nodeName", "signerName"];
         let mut cells = vec![meta::name(request).into()];
         cells.extend(names.map(|name| text(request, &format!("/spec/{name}")).into()));
-        cells.push(state(request, ["Issued", "Denied", "Failed"], "Pending").into());
+        cells.push(first_true_condition(request, ["Issued", "Denied", "Failed"], "Pending").into());
         cells.push(labels(request, "/spec/unverifiedUserAnnotations").into());
         cells
     })
@@ -41,7 +41,7 @@ pub fn device_taint_rule() -> Printer {
     printer(columns, |rule| {
         let mut cells = vec![meta::name(rule).into()];
         cells.extend(["key", "value", "effect"].map(|name| text(rule, &format!("/spec/taint/{name}")).into()));
-        cells.extend([since(text(rule, "/spec/taint/timeAdded")), age(rule)]);
+        cells.extend([age_cell(text(rule, "/spec/taint/timeAdded")), age(rule)]);
         cells
     })
 }
@@ -54,11 +54,11 @@ pub fn storage_version_migration() -> Printer {
     printer(columns, |migration| {
         let name =
             format!("{}.{}", text(migration, "/spec/resource/resource"), text(migration, "/spec/resource/group"));
-        let state = state(migration, ["Failed", "Succeeded", "Running"], "Unknown");
+        let state = first_true_condition(migration, ["Failed", "Succeeded", "Running"], "Unknown");
         vec![meta::name(migration).into(), name.trim_end_matches('.').into(), state.into()]
     })
 }
 
-fn state(object: &Value, conditions: [&'static str; 3], otherwise: &'static str) -> &'static str {
+fn first_true_condition(object: &Value, conditions: [&'static str; 3], otherwise: &'static str) -> &'static str {
     conditions.into_iter().find(|name| condition_is_true(object, name)).unwrap_or(otherwise)
 }

@@ -2,7 +2,7 @@
 
 use serde_json::Value;
 
-use super::{age, age_column, column, list, printer, text, wide};
+use super::{age, age_column, column, list, printer, text, wide_column};
 use crate::meta;
 use crate::table::Printer;
 
@@ -10,9 +10,9 @@ pub fn binding() -> Printer {
     let columns = vec![
         column("Role", "string", "The role granted to the subjects."),
         age_column(),
-        wide("Users", "string", "Users in the binding"),
-        wide("Groups", "string", "Groups in the binding"),
-        wide("ServiceAccounts", "string", "ServiceAccounts in the binding"),
+        wide_column("Users", "string", "Users in the binding"),
+        wide_column("Groups", "string", "Groups in the binding"),
+        wide_column("ServiceAccounts", "string", "ServiceAccounts in the binding"),
     ];
     printer(columns, |binding| {
         vec![

@@ -2,12 +2,12 @@
 
 use serde_json::Value;
 
-use super::{NONE, UNSET, age, age_column, boolean, column, list, printer, text, text_or, wide};
+use super::{NONE, UNSET, age, age_column, boolean, column, list, printer, text, text_or, wide_column};
 use crate::meta;
 use crate::table::{Column, Printer};
 use crate::volumes::{DEFAULT_MARKS, OLD_CLASS};
 
-fn class(object: &Value) -> &str {
+fn storage_class_name(object: &Value) -> &str {
     meta::annotation(object, OLD_CLASS).unwrap_or_else(|| text(object, "/spec/storageClassName"))
 }
 
@@ -22,7 +22,7 @@ pub fn persistent_volume() -> Printer {
         column("VolumeAttributesClass", "string", "The volume attributes class that the volume belongs to."),
         column("Reason", "string", "Why the volume is in this state."),
         age_column(),
-        wide("VolumeMode", "string", "Whether the volume has a file system or is a raw block device."),
+        wide_column("VolumeMode", "string", "Whether the volume has a file system or is a raw block device."),
     ];
     printer(columns, |volume| {
         let claim = match volume.pointer("/spec/claimRef") {
@@ -36,7 +36,7 @@ pub fn persistent_volume() -> Printer {
             text(volume, "/spec/persistentVolumeReclaimPolicy").into(),
             phase(volume).into(),
             claim.into(),
-            class(volume).into(),
+            storage_class_name(volume).into(),
             text_or(volume, "/spec/volumeAttributesClassName", UNSET).into(),
             text(volume, "/status/reason").into(),
             age(volume),
@@ -54,7 +54,7 @@ pub fn persistent_volume_claim() -> Printer {
         column("StorageClass", "string", "The storage class that the claim requires."),
         column("VolumeAttributesClass", "string", "The volume attributes class that the claim uses."),
         age_column(),
-        wide("VolumeMode", "string", "Whether the claim needs a file system or a raw block device."),
+        wide_column("VolumeMode", "string", "Whether the claim needs a file system or a raw block device."),
     ];
     printer(columns, |claim| {
         let volume = text(claim, "/spec/volumeName");
@@ -66,7 +66,7 @@ pub fn persistent_volume_claim() -> Printer {
             volume.into(),
             if bound { text_or(claim, "/status/capacity/storage", "0") } else { "" }.into(),
             modes.into(),
-            class(claim).into(),
+            storage_class_name(claim).into(),
             text_or(claim, "/spec/volumeAttributesClassName", UNSET).into(),
             age(claim),
             text_or(claim, "/spec/volumeMode", UNSET).into(),

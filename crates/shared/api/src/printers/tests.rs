@@ -10,7 +10,7 @@ fn row(kind: (&str, &str, &str), object: &Value) -> Vec<(String, Value)> {
     let table = Table::builtin();
     let resource = table.by_kind(kind.0, kind.1, kind.2).expect("a known kind");
     let now: Timestamp = NOW.parse().expect("a time");
-    let (columns, cells) = (resource.columns(), resource.line(object).at(now));
+    let (columns, cells) = (resource.columns(), resource.table_line(object).values_at(now));
     assert_eq!(columns.len(), cells.len(), "{kind:?} has a cell for every column");
     columns.into_iter().map(|c| c.name.into_owned()).zip(cells).collect()
 }

@@ -3,8 +3,8 @@
 use serde_json::Value;
 
 use super::{
-    Cell, NONE, age, age_column, column, containers, label_selector, labels, number, printer, text, with_selector,
-    with_template,
+    Cell, NONE, age, age_column, column, containers, label_selector, labels, number, printer, text,
+    with_container_columns, with_selector,
 };
 use crate::meta;
 use crate::table::{Column, Printer};
@@ -21,7 +21,7 @@ pub fn deployment() -> Printer {
     printer(with_selector(columns), |object| {
         let mut cells = vec![
             meta::name(object).into(),
-            ready_of(object),
+            ready_cell(object),
             number(object, "/status/updatedReplicas").into(),
             number(object, "/status/availableReplicas").into(),
             age(object),
@@ -33,7 +33,7 @@ pub fn deployment() -> Printer {
 }
 
 /// Formats the ready and the desired replicas, such as `2/3`.
-fn ready_of(object: &Value) -> Cell {
+fn ready_cell(object: &Value) -> Cell {
     let (ready, desired) = (number(object, "/status/readyReplicas"), number(object, "/spec/replicas"));
     format!("{ready}/{desired}").into()
 }
@@ -98,8 +98,8 @@ pub fn daemon_set() -> Printer {
 
 pub fn stateful_set() -> Printer {
     let columns = vec![column("Ready", "string", "Number of the pod with ready state"), age_column()];
-    printer(with_template(columns), |object| {
-        let mut cells = vec![meta::name(object).into(), ready_of(object), age(object)];
+    printer(with_container_columns(columns), |object| {
+        let mut cells = vec![meta::name(object).into(), ready_cell(object), age(object)];
         cells.extend(containers(object, POD_SPEC));
         cells
     })

@@ -15,33 +15,33 @@ pub(super) fn rows() -> Vec<Resource> {
         namespaced(APPS, "ControllerRevision", "controllerrevisions").printed(workload::controller_revision()),
         namespaced(APPS, "DaemonSet", "daemonsets")
             .short(&["ds"])
-            .in_all()
+            .in_category_all()
             .subs(&[Sub::Status])
             .printed(workload::daemon_set()),
         namespaced(APPS, "Deployment", "deployments")
             .short(&["deploy"])
-            .in_all()
+            .in_category_all()
             .subs(&[Sub::Scale, Sub::Status])
             .printed(workload::deployment()),
         namespaced(APPS, "ReplicaSet", "replicasets")
             .short(&["rs"])
-            .in_all()
+            .in_category_all()
             .subs(&[Sub::Scale, Sub::Status])
             .printed(workload::replica_set()),
         namespaced(APPS, "StatefulSet", "statefulsets")
             .short(&["sts"])
-            .named(NameRule::Label)
-            .in_all()
+            .with_name_rule(NameRule::Label)
+            .in_category_all()
             .subs(&[Sub::Scale, Sub::Status])
             .printed(workload::stateful_set()),
         namespaced(AUTOSCALING, "HorizontalPodAutoscaler", "horizontalpodautoscalers")
             .short(&["hpa"])
-            .in_all()
+            .in_category_all()
             .subs(&[Sub::Status])
             .printed(autoscaling::horizontal_pod_autoscaler()),
         namespaced(AUTOSCALING_V1, "HorizontalPodAutoscaler", "horizontalpodautoscalers")
             .short(&["hpa"])
-            .in_all()
+            .in_category_all()
             .subs(&[Sub::Status])
             .stored_as(conversion::autoscaling::AUTOSCALERS)
             .printed(autoscaling::horizontal_pod_autoscaler_v1()),

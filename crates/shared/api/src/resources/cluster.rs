@@ -17,10 +17,10 @@ const STORAGE: (&str, &str) = ("storage.k8s.io", "v1");
 pub(super) fn rows() -> Vec<Resource> {
     vec![
         Resource {
-            selectable: core::events_fields(),
+            selectable: core::events_v1_fields(),
             ..namespaced(EVENTS, "Event", "events").short(&["ev"]).stored_as(conversion::events::EVENTS)
         }
-        .printed(events::events_event()),
+        .printed(events::events_v1_event()),
         namespaced(COORDINATION, "Lease", "leases").printed(node::lease()),
         Resource {
             categories: vec!["api-extensions".into()],
@@ -30,7 +30,9 @@ pub(super) fn rows() -> Vec<Resource> {
         },
         Resource {
             categories: vec!["api-extensions".into()],
-            ..cluster(REGISTRATION, "APIService", "apiservices").named(NameRule::PathSegment).subs(&[Sub::Status])
+            ..cluster(REGISTRATION, "APIService", "apiservices")
+                .with_name_rule(NameRule::PathSegment)
+                .subs(&[Sub::Status])
         }
         .printed(aggregation::api_service()),
         cluster(NODE, "RuntimeClass", "runtimeclasses").printed(node::runtime_class()),

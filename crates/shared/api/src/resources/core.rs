@@ -20,8 +20,8 @@ pub(super) fn rows() -> Vec<Resource> {
         component_status(),
         namespaced(V1, "Service", "services")
             .short(&["svc"])
-            .named(NameRule::Label)
-            .in_all()
+            .with_name_rule(NameRule::Label)
+            .in_category_all()
             .subs(&[Sub::Proxy, Sub::Status])
             .fields(&[("spec.clusterIP", |o| text(o, "/spec/clusterIP")), ("spec.type", |o| text(o, "/spec/type"))])
             .printed(network::service()),
@@ -36,7 +36,7 @@ pub(super) fn rows() -> Vec<Resource> {
             .subs(&[Sub::Token])
             .printed(crate::printers::name_and_age()),
         namespaced(V1, "Event", "events")
-            .named(NameRule::PathSegment)
+            .with_name_rule(NameRule::PathSegment)
             .short(&["ev"])
             .fields(EVENT_FIELDS)
             .printed(events::event()),
@@ -68,7 +68,7 @@ fn component_status() -> Resource {
 fn namespace() -> Resource {
     let row = cluster(V1, "Namespace", "namespaces")
         .short(&["ns"])
-        .named(NameRule::Label)
+        .with_name_rule(NameRule::Label)
         .subs(&[Sub::Finalize, Sub::Status])
         .fields(&[("status.phase", |o| text(o, "/status/phase"))])
         .printed(config::namespace());
@@ -91,7 +91,7 @@ const EVENT_FIELDS: &[(&str, FieldReader)] = &[
 
 /// Returns the same fields in the same order, with their `events.k8s.io` names. The values are read from the stored
 /// core Event.
-pub(super) fn events_fields() -> Vec<(Text, FieldGetter)> {
+pub(super) fn events_v1_fields() -> Vec<(Text, FieldGetter)> {
     let renamed = |name: &'static str| match name.split_once('.') {
         Some(("involvedObject", field)) => Text::from(format!("regarding.{field}")),
         _ if name == "reportingComponent" => "reportingController".into(),

@@ -30,7 +30,7 @@ pub(super) fn beta_rows() -> Vec<Resource> {
         row.version = "v1beta2".into();
         let warning = format!("{} {} is deprecated in v1.36+, unavailable in v1.39+", row.api_version(), row.kind);
         row.deprecated = Some(warning.into());
-        Some(row.stored_as(crate::conversion::beta_devices(plural)))
+        Some(row.stored_as(crate::conversion::dra_beta_conversion(plural)))
     };
     ["deviceclasses", "resourceclaims", "resourceclaimtemplates", "resourceslices"]
         .into_iter()

@@ -13,7 +13,7 @@ pub(super) fn rows() -> Vec<Resource> {
         namespaced(DISCOVERY, "EndpointSlice", "endpointslices").printed(network::endpoint_slice()),
         cluster(NETWORKING, "IPAddress", "ipaddresses")
             .short(&["ip"])
-            .named(NameRule::PathSegment)
+            .with_name_rule(NameRule::PathSegment)
             .printed(network::ip_address()),
         cluster(NETWORKING, "IngressClass", "ingressclasses").printed(network::ingress_class()),
         namespaced(NETWORKING, "Ingress", "ingresses").short(&["ing"]).subs(&[Sub::Status]).printed(network::ingress()),

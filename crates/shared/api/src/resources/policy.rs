@@ -14,7 +14,7 @@ pub(super) fn rows() -> Vec<Resource> {
     vec![
         namespaced(POLICY, "PodDisruptionBudget", "poddisruptionbudgets")
             .short(&["pdb"])
-            .named(NameRule::PathSegment)
+            .with_name_rule(NameRule::PathSegment)
             .subs(&[Sub::Status])
             .printed(policy::pod_disruption_budget()),
         cluster(FLOW_CONTROL, "FlowSchema", "flowschemas").subs(&[Sub::Status]).printed(flow::flow_schema()),

@@ -12,12 +12,12 @@ const MIGRATION: &str = "storagemigration.k8s.io";
 const RESOURCE: &str = "resource.k8s.io";
 
 /// Each stable row with its gate, and the group, beta version and plural of its beta row.
-fn table() -> [(Gate, Resource, [&'static str; 3]); 4] {
+fn gated_resources() -> [(Gate, Resource, [&'static str; 3]); 4] {
     let (bundles, requests) = ("clustertrustbundles", "podcertificaterequests");
     let (rules, migrations) = ("devicetaintrules", "storageversionmigrations");
     // The strategy checks a bundle's name, whose prefix is the signer name with colons.
     let bundle = cluster((CERTIFICATES, "v1"), "ClusterTrustBundle", bundles)
-        .named(NameRule::PathSegment)
+        .with_name_rule(NameRule::PathSegment)
         .fields(&[("spec.signerName", |bundle| text(bundle, "/spec/signerName"))])
         .printed(printers::cluster_trust_bundle());
     let request = namespaced((CERTIFICATES, "v1"), "PodCertificateRequest", requests)
@@ -42,7 +42,7 @@ fn table() -> [(Gate, Resource, [&'static str; 3]); 4] {
 }
 
 pub(super) fn rows(features: Features) -> Vec<Resource> {
-    table().into_iter().filter(|(gate, ..)| features.is_on(*gate)).map(|(_, row, _)| row).collect()
+    gated_resources().into_iter().filter(|(gate, ..)| features.is_on(*gate)).map(|(_, row, _)| row).collect()
 }
 
 pub(super) fn beta_rows(features: Features) -> Vec<Resource> {
@@ -52,7 +52,7 @@ pub(super) fn beta_rows(features: Features) -> Vec<Resource> {
             let warning = format!("{} {} is deprecated in v1.37+, unavailable in v1.40+", row.api_version(), row.kind);
             row.deprecated = Some(format!("{warning}; use {group}/v1 {}", row.kind).into());
         }
-        row.stored_as(crate::conversion::promoted(group, plural))
+        row.stored_as(crate::conversion::beta_to_v1_conversion(group, plural))
     };
-    table().into_iter().filter(|(gate, ..)| features.is_on(*gate)).map(beta).collect()
+    gated_resources().into_iter().filter(|(gate, ..)| features.is_on(*gate)).map(beta).collect()
 }

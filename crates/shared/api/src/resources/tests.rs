@@ -26,7 +26,8 @@ fn selectable_fields_read_as_go_prints_them() {
     let table = Table::builtin();
     let pods = table.by_plural("", "v1", "pods").expect("pods");
     let pod = serde_json::json!({"metadata": {"name": "a", "namespace": "b"}, "spec": {"nodeName": "n"}});
-    let check = |field: &str, expected: Option<&str>| assert_eq!(pods.select(&pod, field).as_deref(), expected);
+    let check =
+        |field: &str, expected: Option<&str>| assert_eq!(pods.selectable_field_value(&pod, field).as_deref(), expected);
     check("metadata.name", Some("a"));
     check("metadata.namespace", Some("b"));
     check("spec.nodeName", Some("n"));

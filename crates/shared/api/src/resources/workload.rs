@@ -2,7 +2,7 @@
 
 use serde_json::Value;
 
-use super::{namespaced, review, text};
+use super::{namespaced, review_resource, text};
 use crate::printers::{pod, workload};
 use crate::table::{FieldReader, Resource, Scope, Sub};
 
@@ -12,7 +12,7 @@ pub(super) fn rows() -> Vec<Resource> {
     vec![
         namespaced(V1, "Pod", "pods")
             .short(&["po"])
-            .in_all()
+            .in_category_all()
             .subs(&[
                 Sub::Attach,
                 Sub::Binding,
@@ -29,12 +29,12 @@ pub(super) fn rows() -> Vec<Resource> {
             .printed(pod::pod()),
         namespaced(V1, "ReplicationController", "replicationcontrollers")
             .short(&["rc"])
-            .in_all()
+            .in_category_all()
             .subs(&[Sub::Scale, Sub::Status])
-            .fields(&[("status.replicas", |o| count(o, "/status/replicas"))])
+            .fields(&[("status.replicas", |o| count_field(o, "/status/replicas"))])
             .printed(workload::replication_controller()),
         namespaced(V1, "PodTemplate", "podtemplates").printed(workload::pod_template()),
-        review(V1, "Binding", "bindings", Scope::Namespaced),
+        review_resource(V1, "Binding", "bindings", Scope::Namespaced),
     ]
 }
 
@@ -51,7 +51,7 @@ const POD_FIELDS: &[(&str, FieldReader)] = &[
 ];
 
 /// Formats a count. An absent one is zero, because Go holds it as a plain integer.
-pub(super) fn count(object: &Value, pointer: &str) -> String {
+pub(super) fn count_field(object: &Value, pointer: &str) -> String {
     let found = text(object, pointer);
     if found.is_empty() { "0".to_owned() } else { found }
 }

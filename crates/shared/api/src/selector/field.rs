@@ -81,7 +81,7 @@ impl FieldSelector {
     }
 
     /// Returns the value that the selector requires the field to equal, if any.
-    pub fn exact(&self, field: &str) -> Option<&str> {
+    pub fn required_value(&self, field: &str) -> Option<&str> {
         self.terms.iter().find(|term| term.field == field && !term.negated).map(|term| term.value.as_str())
     }
 }

@@ -11,7 +11,7 @@ use std::collections::BTreeSet;
 
 use super::{Error, Operator, Requirement};
 
-const BINARY: &str = "in, notin, =, ==, !=, gt, lt";
+const BINARY_OPERATORS: &str = "in, notin, =, ==, !=, gt, lt";
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 enum Token {
@@ -108,13 +108,13 @@ impl Parser {
         loop {
             match self.peek() {
                 Token::Word(_) | Token::Bang => found.push(self.requirement().map_err(Error::Parse)?),
-                other => return Err(Error::List(expected(other, "!, identifier, or 'end of string'"))),
+                other => return Err(Error::List(unexpected_token_error(other, "!, identifier, or 'end of string'"))),
             }
             match self.next() {
                 Token::End => return Ok(found),
                 Token::Comma if matches!(self.peek(), Token::Word(_) | Token::Bang) => {}
-                Token::Comma => return Err(Error::List(expected(self.peek(), "identifier after ','"))),
-                other => return Err(Error::List(expected(&other, "',' or 'end of string'"))),
+                Token::Comma => return Err(Error::List(unexpected_token_error(self.peek(), "identifier after ','"))),
+                other => return Err(Error::List(unexpected_token_error(&other, "',' or 'end of string'"))),
             }
         }
     }
@@ -126,7 +126,7 @@ impl Parser {
         }
         let key = match self.next() {
             Token::Word(key) => key,
-            other => return Err(expected(&other, "identifier")),
+            other => return Err(unexpected_token_error(&other, "identifier")),
         };
         // An invalid key is reported before any later syntax error.
         let bare = Requirement::new(&key, if negated { Operator::DoesNotExist } else { Operator::Exists }, Vec::new())?;
@@ -135,8 +135,8 @@ impl Parser {
         }
         let operator = self.operator()?;
         let values = match operator {
-            Operator::In | Operator::NotIn => self.set()?,
-            _ => vec![self.exact()?],
+            Operator::In | Operator::NotIn => self.value_set()?,
+            _ => vec![self.single_value()?],
         };
         Requirement::new(&key, operator, values)
     }
@@ -150,12 +150,12 @@ impl Parser {
             Token::Less => Operator::LessThan,
             Token::Word(word) if word == "in" => Operator::In,
             Token::Word(word) if word == "notin" => Operator::NotIn,
-            other => return Err(expected(&other, BINARY)),
+            other => return Err(unexpected_token_error(&other, BINARY_OPERATORS)),
         })
     }
 
     /// Parses a set such as `(a,b)`. Nothing between two commas is an empty value.
-    fn set(&mut self) -> Result<Vec<String>, String> {
+    fn value_set(&mut self) -> Result<Vec<String>, String> {
         match self.next() {
             Token::Open => {}
             other => return Err(format!("found '{}' expected: '('", other.text())),
@@ -169,31 +169,31 @@ impl Parser {
                     word
                 }
                 Token::Comma | Token::Close => String::new(),
-                other if values.is_empty() => return Err(expected(other, "',', ')' or identifier")),
-                other => return Err(expected(other, "',', or identifier")),
+                other if values.is_empty() => return Err(unexpected_token_error(other, "',', ')' or identifier")),
+                other => return Err(unexpected_token_error(other, "',', or identifier")),
             };
             values.insert(value);
             match self.next() {
                 Token::Comma => {}
                 Token::Close => return Ok(values.into_iter().collect()),
-                other => return Err(expected(&other, "',' or ')'")),
+                other => return Err(unexpected_token_error(&other, "',' or ')'")),
             }
         }
     }
 
     /// Parses the value after an operator, which may be empty.
-    fn exact(&mut self) -> Result<String, String> {
+    fn single_value(&mut self) -> Result<String, String> {
         match self.peek().clone() {
             Token::End | Token::Comma => Ok(String::new()),
             Token::Word(word) => {
                 self.next();
                 Ok(word)
             }
-            other => Err(expected(&other, "identifier")),
+            other => Err(unexpected_token_error(&other, "identifier")),
         }
     }
 }
 
-fn expected(found: &Token, wanted: &str) -> String {
+fn unexpected_token_error(found: &Token, wanted: &str) -> String {
     format!("found '{}', expected: {wanted}", found.text())
 }

@@ -96,7 +96,7 @@ fn field_selectors() {
     check(r"a=\x", Err(r#"invalid field selector: invalid escape sequence: "\\x""#));
     check("a=b=c", Err("invalid field selector: unescaped character in value: '='"));
     let escaped = FieldSelector::parse(r"a=b\,c\=d").expect("valid");
-    assert_eq!(escaped.exact("a"), Some("b,c=d"));
+    assert_eq!(escaped.required_value("a"), Some("b,c=d"));
     assert_eq!(escaped.to_string(), r"a=b\,c\=d");
     let error = escaped
         .check_for(crate::table::Table::builtin().by_kind("", "v1", "Pod").expect("built in"))

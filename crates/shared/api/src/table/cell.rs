@@ -27,9 +27,9 @@ impl<T: Into<Value>> From<T> for Cell {
 
 /// The cells of one object as a JSON array, with placeholders for ages.
 #[derive(Clone, Debug)]
-pub struct Line(Box<str>);
+pub struct EncodedCells(Box<str>);
 
-impl Line {
+impl EncodedCells {
     pub(crate) fn new(cells: &[Cell]) -> Self {
         let mut text = "[".to_owned();
         for (at, cell) in cells.iter().enumerate() {
@@ -60,13 +60,13 @@ impl Line {
             out.extend(
                 pieces
                     .next()
-                    .map(|then| duration::since(then.parse().expect("a timestamp is between the delimiters"), now)),
+                    .map(|then| duration::age_since(then.parse().expect("a timestamp is between the delimiters"), now)),
             );
         }
     }
 
     /// Returns the cells as values, with ages as of `now`.
-    pub fn at(&self, now: Timestamp) -> Vec<Value> {
+    pub fn values_at(&self, now: Timestamp) -> Vec<Value> {
         let mut text = String::new();
         self.write(now, &mut text);
         serde_json::from_str(&text).expect("a line is an array")
@@ -80,8 +80,8 @@ mod tests {
     #[test]
     fn ages_move_on_and_no_text_makes_a_gap() {
         let time = |second| Timestamp::from_second(second).expect("a time");
-        let line = Line::new(&["a\0\"".into(), Cell::Age(time(0)), Cell::Times(3, time(4))]);
-        assert_eq!(line.at(time(5)), ["a\0\"", "5s", "3 (1s ago)"]);
-        assert_eq!(line.at(time(604)), ["a\0\"", "10m", "3 (10m ago)"]);
+        let line = EncodedCells::new(&["a\0\"".into(), Cell::Age(time(0)), Cell::Times(3, time(4))]);
+        assert_eq!(line.values_at(time(5)), ["a\0\"", "5s", "3 (1s ago)"]);
+        assert_eq!(line.values_at(time(604)), ["a\0\"", "10m", "3 (10m ago)"]);
     }
 }

@@ -11,33 +11,33 @@ use parking_lot::Mutex;
 use tokio::sync::Notify;
 
 /// This many of the last received objects stay decoded, because controllers are about to read them.
-const RECEIVED: usize = 256;
+const RECENT_OBJECTS_KEPT: usize = 256;
 /// An object that was read stays decoded for one to two of these periods.
-const PERIOD: Duration = Duration::from_secs(5);
+const SWEEP_PERIOD: Duration = Duration::from_secs(5);
 
 /// The limit of objects that stay decoded. Further ones are decoded for every read, because evicting older ones would
 /// make repeated scans miss every time.
-const MAX_READ: usize = 12_000;
+const MAX_DECODED_OBJECTS: usize = 12_000;
 
 /// One version of an object in an informer. Handles are equal if they have the same namespace and name.
-pub struct Cached<K>(Form<K>);
+pub struct Cached<K>(Representation<K>);
 
-enum Form<K> {
+enum Representation<K> {
     Decoded(Arc<K>),
-    Packed(Arc<Slot<K>>),
+    Packed(Arc<CompressedObject<K>>),
 }
 
-struct Slot<K> {
+struct CompressedObject<K> {
     namespace: Box<str>,
     name: Box<str>,
     version: Option<Box<str>>,
     json: Packed,
-    state: Mutex<State<K>>,
+    state: Mutex<DecodedState<K>>,
     decoder: Arc<Decoder<K>>,
 }
 
 /// An object starts as `Received`. Any read makes it `Read`, and each sweep moves it one step toward `Released`.
-enum State<K> {
+enum DecodedState<K> {
     Received(Arc<K>),
     Read(Arc<K>),
     Unread(Arc<K>),
@@ -49,9 +49,9 @@ type Decode<K> = Box<dyn Fn(&[u8]) -> K + Send + Sync>;
 /// Decodes the compressed objects of one informer, and releases the results.
 pub(super) struct Decoder<K> {
     decode: Decode<K>,
-    received: Mutex<VecDeque<Weak<Slot<K>>>>,
+    received: Mutex<VecDeque<Weak<CompressedObject<K>>>>,
     /// Lists each object whose state is `Read` or `Unread` exactly once.
-    read: Mutex<Vec<Weak<Slot<K>>>>,
+    read: Mutex<Vec<Weak<CompressedObject<K>>>>,
     has_read: Notify,
 }
 
@@ -65,111 +65,113 @@ impl<K> Decoder<K> {
         loop {
             self.has_read.notified().await;
             while !self.read.lock().is_empty() {
-                tokio::time::sleep(PERIOD).await;
+                tokio::time::sleep(SWEEP_PERIOD).await;
                 let mut slots = std::mem::take(&mut *self.read.lock());
-                slots.retain(|slot| slot.upgrade().is_some_and(|slot| slot.sweep()));
+                slots.retain(|slot| slot.upgrade().is_some_and(|slot| slot.release_if_unused()));
                 self.read.lock().append(&mut slots);
             }
         }
     }
 }
 
-impl<K> Slot<K> {
-    fn object(&self, state: &State<K>) -> Arc<K> {
+impl<K> CompressedObject<K> {
+    fn object(&self, state: &DecodedState<K>) -> Arc<K> {
         match state {
-            State::Received(object) | State::Read(object) | State::Unread(object) => object.clone(),
-            State::Released => Arc::new((self.decoder.decode)(&self.json.unpack())),
+            DecodedState::Received(object) | DecodedState::Read(object) | DecodedState::Unread(object) => {
+                object.clone()
+            }
+            DecodedState::Released => Arc::new((self.decoder.decode)(&self.json.unpack())),
         }
     }
 
     /// Moves the state one step toward `Released`, and returns whether the object is still decoded.
-    fn sweep(&self) -> bool {
+    fn release_if_unused(&self) -> bool {
         let mut state = self.state.lock();
-        let State::Read(object) = std::mem::replace(&mut *state, State::Released) else { return false };
-        *state = State::Unread(object);
+        let DecodedState::Read(object) = std::mem::replace(&mut *state, DecodedState::Released) else { return false };
+        *state = DecodedState::Unread(object);
         true
     }
 }
 
 impl<K: Resource> Cached<K> {
     pub(super) fn packed(object: Arc<K>, json: Packed, decoder: &Arc<Decoder<K>>) -> Self {
-        let [namespace, name] = names(&*object).map(Box::from);
+        let [namespace, name] = namespace_and_name_of(&*object).map(Box::from);
         let version = object.meta().resource_version.as_deref().map(Box::from);
-        let state = Mutex::new(State::Received(object));
-        let slot = Arc::new(Slot { namespace, name, version, json, state, decoder: decoder.clone() });
+        let state = Mutex::new(DecodedState::Received(object));
+        let slot = Arc::new(CompressedObject { namespace, name, version, json, state, decoder: decoder.clone() });
         let mut received = decoder.received.lock();
         received.push_back(Arc::downgrade(&slot));
-        if received.len() > RECEIVED
+        if received.len() > RECENT_OBJECTS_KEPT
             && let Some(oldest) = received.pop_front().and_then(|oldest| oldest.upgrade())
-            && let state @ State::Received(_) = &mut *oldest.state.lock()
+            && let state @ DecodedState::Received(_) = &mut *oldest.state.lock()
         {
-            *state = State::Released;
+            *state = DecodedState::Released;
         }
-        Self(Form::Packed(slot))
+        Self(Representation::Packed(slot))
     }
 
     /// Returns the object. If it has to be decoded, the result is kept for a few seconds.
     pub fn get(&self) -> Arc<K> {
-        let Form::Packed(slot) = &self.0 else { return self.peek() };
+        let Representation::Packed(slot) = &self.0 else { return self.peek() };
         let mut state = slot.state.lock();
         let object = slot.object(&state);
-        if let State::Received(_) | State::Released = *state {
+        if let DecodedState::Received(_) | DecodedState::Released = *state {
             let mut read = slot.decoder.read.lock();
-            if read.len() >= MAX_READ {
+            if read.len() >= MAX_DECODED_OBJECTS {
                 return object;
             }
             read.push(Arc::downgrade(slot));
             slot.decoder.has_read.notify_one();
         }
-        *state = State::Read(object.clone());
+        *state = DecodedState::Read(object.clone());
         object
     }
 
     /// Returns the object without keeping it decoded.
     pub(super) fn peek(&self) -> Arc<K> {
         match &self.0 {
-            Form::Decoded(object) => object.clone(),
-            Form::Packed(slot) => slot.object(&slot.state.lock()),
+            Representation::Decoded(object) => object.clone(),
+            Representation::Packed(slot) => slot.object(&slot.state.lock()),
         }
     }
 
     pub(super) fn resource_version(&self) -> Option<&str> {
         match &self.0 {
-            Form::Decoded(object) => object.meta().resource_version.as_deref(),
-            Form::Packed(slot) => slot.version.as_deref(),
+            Representation::Decoded(object) => object.meta().resource_version.as_deref(),
+            Representation::Packed(slot) => slot.version.as_deref(),
         }
     }
 
-    fn names(&self) -> [&str; 2] {
+    fn namespace_and_name(&self) -> [&str; 2] {
         match &self.0 {
-            Form::Decoded(object) => names(&**object),
-            Form::Packed(slot) => [&slot.namespace, &slot.name],
+            Representation::Decoded(object) => namespace_and_name_of(&**object),
+            Representation::Packed(slot) => [&slot.namespace, &slot.name],
         }
     }
 }
 
-pub(super) fn names<K: Resource>(object: &K) -> [&str; 2] {
+pub(super) fn namespace_and_name_of<K: Resource>(object: &K) -> [&str; 2] {
     [&object.meta().namespace, &object.meta().name].map(|name| name.as_deref().unwrap_or_default())
 }
 
 impl<K> From<Arc<K>> for Cached<K> {
     fn from(object: Arc<K>) -> Self {
-        Self(Form::Decoded(object))
+        Self(Representation::Decoded(object))
     }
 }
 
 impl<K> Clone for Cached<K> {
     fn clone(&self) -> Self {
         Self(match &self.0 {
-            Form::Decoded(object) => Form::Decoded(object.clone()),
-            Form::Packed(slot) => Form::Packed(slot.clone()),
+            Representation::Decoded(object) => Representation::Decoded(object.clone()),
+            Representation::Packed(slot) => Representation::Packed(slot.clone()),
         })
     }
 }
 
 impl<K: Resource> PartialEq for Cached<K> {
     fn eq(&self, other: &Self) -> bool {
-        self.names() == other.names()
+        self.namespace_and_name() == other.namespace_and_name()
     }
 }
 
@@ -177,6 +179,6 @@ impl<K: Resource> Eq for Cached<K> {}
 
 impl<K: Resource> Hash for Cached<K> {
     fn hash<H: Hasher>(&self, hasher: &mut H) {
-        self.names().hash(hasher);
+        self.namespace_and_name().hash(hasher);
     }
 }

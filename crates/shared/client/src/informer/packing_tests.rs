@@ -35,9 +35,9 @@ fn server() -> Api<ConfigMap> {
 async fn packed_objects_are_decoded_only_while_in_use() {
     let (sender, updates) = std::sync::mpsc::channel();
     let informer = Informer::builder(server(), watcher::Config::default())
-        .fields(Fields::Except(&[("data", Fields::Except(&[("pruned", Fields::None)]))]))
+        .keep_fields(Fields::Except(&[("data", Fields::Except(&[("pruned", Fields::None)]))]))
         .trim(|object| object.immutable = None)
-        .packed()
+        .compressed()
         .on_change(move |change| {
             if let Change::Updated { old, new } = change {
                 sender.send([old, new].map(|object| json!(object))).expect("the test is running");

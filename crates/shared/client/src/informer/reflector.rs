@@ -20,7 +20,7 @@ use serde::de::IgnoredAny;
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::{Instant, sleep, timeout};
 
-use super::LATEST;
+use super::LATEST_REVISION;
 use crate::backoff;
 
 /// A resourceVersion to reach, and a sender that is dropped when it is reached.
@@ -33,8 +33,8 @@ struct WatchTimeouts {
 }
 
 /// The range of `timeoutSeconds`, as in client-go. Watches that began together after a restart then end apart.
-const LONG_SECONDS: std::ops::Range<u32> = 300..600;
-const LONG_IDLE: Duration = Duration::from_secs(295);
+const WATCH_TIMEOUT_SECONDS: std::ops::Range<u32> = 300..600;
+const WATCH_IDLE_TIMEOUT: Duration = Duration::from_secs(295);
 /// A server that has just restarted can take this long to begin a response.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(10);
 /// After this many consecutive errors, a watch that cannot reach its resourceVersion is replaced by a list.
@@ -102,7 +102,7 @@ impl Reflector {
                 biased;
                 Some((revision, sender)) = catch_ups.recv() => {
                     waiter = Some(sender);
-                    self.catch_up(revision).await;
+                    self.sync_to_revision(revision).await;
                 }
                 () = self.watch_once() => {}
             }
@@ -110,17 +110,17 @@ impl Reflector {
     }
 
     async fn watch_once(&mut self) {
-        let (seconds, began) = (rand::random_range(LONG_SECONDS), Instant::now());
-        match self.watch(WatchTimeouts { seconds, idle: LONG_IDLE }, None).await {
+        let (seconds, began) = (rand::random_range(WATCH_TIMEOUT_SECONDS), Instant::now());
+        match self.watch(WatchTimeouts { seconds, idle: WATCH_IDLE_TIMEOUT }, None).await {
             Err(error) => self.back_off(error).await,
             // A server that shuts down ends all watches at once, so a random delay spreads the reconnections.
-            Ok(()) if began.elapsed() < LONG_IDLE => sleep(backoff::wait(1)).await,
+            Ok(()) if began.elapsed() < WATCH_IDLE_TIMEOUT => sleep(backoff::retry_delay(1)).await,
             Ok(()) => {}
         }
     }
 
     /// Watches until the cache has reached a revision. If the server does not confirm that, a list follows.
-    async fn catch_up(&mut self, revision: u64) {
+    async fn sync_to_revision(&mut self, revision: u64) {
         if self.version.is_none() {
             return;
         }
@@ -132,9 +132,9 @@ impl Reflector {
     }
 
     async fn watch_until(&mut self, mut revision: u64) -> kube::Result<bool> {
-        if revision == LATEST {
+        if revision == LATEST_REVISION {
             // A resourceVersion below ours means that the resource was restored, or moved to another store.
-            let latest = self.latest().await?.filter(|latest| Some(*latest) >= self.revision());
+            let latest = self.fetch_latest_revision().await?.filter(|latest| Some(*latest) >= self.revision());
             let Some(latest) = latest else { return Ok(false) };
             revision = latest;
         }
@@ -152,7 +152,7 @@ impl Reflector {
     }
 
     /// Returns the server's current resourceVersion of this resource, waiting out any outage.
-    async fn latest(&mut self) -> kube::Result<Option<u64>> {
+    async fn fetch_latest_revision(&mut self) -> kube::Result<Option<u64>> {
         let Config { label_selector, field_selector, .. } = self.config.clone();
         let params = ListParams { label_selector, field_selector, limit: Some(1), ..ListParams::default() };
         loop {
@@ -189,7 +189,7 @@ impl Reflector {
                 tracing::warn!(%error, kind = self.kind, "failed to decode a list response; will retry");
                 SerdeError(error)
             })?;
-            params.limit = params.limit.map(|limit| next_limit(limit, json.len()));
+            params.limit = params.limit.map(|limit| next_page_limit(limit, json.len()));
             params.continue_token = page.continue_.filter(|token| !token.is_empty());
             if params.continue_token.is_none() {
                 self.cache.end_list();
@@ -231,7 +231,7 @@ impl Reflector {
     }
 
     fn handle_event(&mut self, line: &str) -> kube::Result<()> {
-        let version = match classify(line)? {
+        let version = match parse_event_type(line)? {
             WatchEvent::Added(_) | WatchEvent::Modified(_) => {
                 self.cache.apply_event(line, false).map_err(SerdeError)?
             }
@@ -254,7 +254,7 @@ impl Reflector {
             _ => tracing::debug!(%error, kind, "watch interrupted"),
         }
         self.errors = self.errors.saturating_add(1);
-        sleep(backoff::after(&error, self.errors)).await;
+        sleep(backoff::delay_after_error(&error, self.errors)).await;
     }
 }
 
@@ -265,14 +265,14 @@ fn is_too_large(status: &Status) -> bool {
 
 /// Doubles the size of short pages. A list of hundreds of pages would outlast the server's watch history, so that the
 /// watch after it expires and the list starts again.
-fn next_limit(limit: u32, page_bytes: usize) -> u32 {
+fn next_page_limit(limit: u32, page_bytes: usize) -> u32 {
     const GROWS_BELOW_BYTES: usize = 8 << 20;
     const GROWS_BELOW_OBJECTS: u32 = 4000;
     if page_bytes < GROWS_BELOW_BYTES && limit < GROWS_BELOW_OBJECTS { 2 * limit } else { limit }
 }
 
 /// Reads a watch event without its object. API servers write the type first, so most lines need no parsing here.
-fn classify(line: &str) -> kube::Result<WatchEvent<IgnoredAny>> {
+fn parse_event_type(line: &str) -> kube::Result<WatchEvent<IgnoredAny>> {
     match line.strip_prefix(r#"{"type":""#).and_then(|rest| rest.split_once('"')) {
         Some(("ADDED", _)) => Ok(WatchEvent::Added(IgnoredAny)),
         Some(("MODIFIED", _)) => Ok(WatchEvent::Modified(IgnoredAny)),
@@ -322,7 +322,7 @@ mod tests {
         });
         let api = Api::<ConfigMap>::all(kube::Client::new(service, "default"));
         let informer = Informer::builder(api, Config::default()).start(CancellationToken::new());
-        informer.catch_up(revision).await;
+        informer.wait_for_revision(revision).await;
         (lists.load(Ordering::Relaxed), informer.len())
     }
 
@@ -355,7 +355,7 @@ mod tests {
         let api = Api::<ConfigMap>::all(kube::Client::new(service, "default"));
         let informer = Informer::builder(api, Config::default()).start(CancellationToken::new());
         if catches_up {
-            informer.catch_up(LATEST).await;
+            informer.wait_for_revision(LATEST_REVISION).await;
         }
         sleep(Duration::from_secs(60)).await;
         Vec::from_iter(logged.try_iter()).join(" ")
@@ -383,7 +383,7 @@ mod tests {
     #[test]
     fn pages_grow_up_to_a_limit() {
         for (object_bytes, expected) in [(100, 4000), (5000, 2000), (100_000, 500)] {
-            assert_eq!((0..10).fold(500, |limit, _| next_limit(limit, limit as usize * object_bytes)), expected);
+            assert_eq!((0..10).fold(500, |limit, _| next_page_limit(limit, limit as usize * object_bytes)), expected);
         }
     }
 }

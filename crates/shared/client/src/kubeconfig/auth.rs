@@ -10,18 +10,18 @@ use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use serde_json::Value;
 
 use super::file::AuthInfo;
-use super::sources::{Credentials, Sources};
+use super::sources::{Credentials, ReferencedFiles};
 use super::{exec, oidc};
-use crate::outbound::{Credential, Source, User, basic_auth};
+use crate::outbound::{Credential, CredentialSource, User, basic_auth};
 
 const REREAD_FILES_AFTER: SignedDuration = SignedDuration::from_secs(60);
 const ESCAPED_IN_HEADER_NAME: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_');
 
 /// Returns the static credentials and the whole user. As in client-go, static credentials take precedence over `exec`.
-pub fn resolve(
+pub fn resolve_user(
     name: &str,
     info: &AuthInfo,
-    sources: &mut Sources,
+    sources: &mut ReferencedFiles,
     kubeconfigs: &[PathBuf],
     cluster: Option<Value>,
 ) -> anyhow::Result<(Credentials, User)> {
@@ -44,7 +44,9 @@ pub fn resolve(
         (None, Some(provider)) if fixed.is_empty() => {
             bail!("no auth-provider named {:?}: use oidc or an exec credential plugin", provider.name.as_str())
         }
-        _ if has_files => User::from_source(Files { info: info.clone(), base: sources.base.clone(), last: fixed }),
+        _ if has_files => {
+            User::from_source(CredentialFiles { info: info.clone(), base: sources.base.clone(), last: fixed })
+        }
         _ => User::fixed(fixed),
     };
     user.impersonation = impersonation(info).context("invalid impersonation")?;
@@ -80,15 +82,15 @@ fn impersonation(info: &AuthInfo) -> anyhow::Result<HeaderMap> {
 }
 
 /// A token or client certificate in files that may be rotated.
-struct Files {
+struct CredentialFiles {
     info: AuthInfo,
     base: PathBuf,
     last: Credential,
 }
 
-impl Source for Files {
+impl CredentialSource for CredentialFiles {
     fn fetch(&mut self) -> BoxFuture<'_, anyhow::Result<Credential>> {
-        let read = Sources::new(self.base.clone()).credentials(&self.info);
+        let read = ReferencedFiles::new(self.base.clone()).credentials(&self.info);
         match read.and_then(|credentials| static_credential(&self.info, &credentials)) {
             Ok(credential) => self.last = credential,
             Err(error) => {

@@ -13,8 +13,8 @@ use serde_json::{Value, json};
 use tokio::io::AsyncReadExt as _;
 
 use super::file::{Cluster, Exec, Text};
-use super::sources::identity;
-use crate::outbound::{Credential, Source};
+use super::sources::parse_client_cert;
+use crate::outbound::{Credential, CredentialSource};
 
 const VERSIONS: [&str; 2] = ["client.authentication.k8s.io/v1", "client.authentication.k8s.io/v1beta1"];
 const MAX_OUTPUT_BYTES: u64 = 1 << 20;
@@ -73,7 +73,7 @@ impl Plugin {
     }
 }
 
-impl Source for Plugin {
+impl CredentialSource for Plugin {
     fn fetch(&mut self) -> BoxFuture<'_, anyhow::Result<Credential>> {
         Box::pin(async move {
             let result = tokio::time::timeout(TIMEOUT, self.run()).await;
@@ -120,7 +120,7 @@ fn parse(output: &[u8], version: &str) -> anyhow::Result<Credential> {
     ensure!(returned == version, "is configured to use API version {version}, but returned {returned:?}");
     let status = output.status.context("did not return a status field")?;
     let identity = match (status.client_certificate_data.get(), status.client_key_data.get()) {
-        (Some(cert), Some(key)) => Some(identity(cert.as_bytes(), key.as_bytes())?),
+        (Some(cert), Some(key)) => Some(parse_client_cert(cert.as_bytes(), key.as_bytes())?),
         (None, None) if status.token.get().is_some() => None,
         (None, None) => bail!("did not return a token or a certificate and key"),
         _ => bail!("returned only a certificate or a key, not both"),

@@ -14,8 +14,8 @@ use jiff::Timestamp;
 use serde_json::Value;
 
 use super::file::{File, OidcConfig};
-use super::sources::{Sources, certificates};
-use crate::outbound::{self, Client, Credential, Options, Settings, Source, basic_auth};
+use super::sources::{ReferencedFiles, certificates};
+use crate::outbound::{self, Client, Credential, CredentialSource, Options, Settings, basic_auth};
 
 const TIMEOUT: Duration = Duration::from_secs(30);
 const MAX_RESPONSE_BYTES: usize = 1 << 20;
@@ -70,7 +70,7 @@ impl Provider {
         ensure!(!self.refresh_token.is_empty(), "there is no valid id-token and no refresh-token");
         let issuer = config.idp_issuer_url.get().context("idp-issuer-url must be set")?.trim_end_matches('/');
         let (id, secret) = (config.client_id.get().context("client-id must be set")?, config.client_secret.as_str());
-        let ca = Sources::new(PathBuf::new())
+        let ca = ReferencedFiles::new(PathBuf::new())
             .read(&config.idp_certificate_authority_data, &config.idp_certificate_authority);
         let ca = ca.and_then(|pem| certificates(pem.as_deref())).context("idp-certificate-authority")?;
         let client = Client::new(Settings::trusting(ca).or_env_proxy(), &format!("coxswain/{}", daemon::VERSION))?;
@@ -98,8 +98,8 @@ impl Provider {
         let mut file = std::fs::File::options().write(true).create_new(true).mode(0o600).open(&lock)?;
         let mut replace = || {
             let (text, old) = (std::fs::read_to_string(&path)?, path.metadata()?);
-            let text = with_value(&text, "id-token", self.config.id_token.as_str(), &self.id_token);
-            let text = with_value(&text, "refresh-token", self.config.refresh_token.as_str(), &self.refresh_token);
+            let text = replace_value(&text, "id-token", self.config.id_token.as_str(), &self.id_token);
+            let text = replace_value(&text, "refresh-token", self.config.refresh_token.as_str(), &self.refresh_token);
             file.write_all(text.as_bytes())?;
             std::os::unix::fs::fchown(&file, Some(old.uid()), Some(old.gid()))?;
             file.set_permissions(old.permissions())?;
@@ -110,7 +110,7 @@ impl Provider {
     }
 }
 
-impl Source for Provider {
+impl CredentialSource for Provider {
     fn fetch(&mut self) -> BoxFuture<'_, anyhow::Result<Credential>> {
         Box::pin(async move { self.credential().await.context("oidc auth provider") })
     }
@@ -136,7 +136,7 @@ fn expiry(token: &str) -> Option<Timestamp> {
 }
 
 /// Changes `key: old` to `key: "new"` in YAML or JSON text, and keeps everything else, including comments.
-fn with_value(text: &str, key: &str, old: &str, new: &str) -> String {
+fn replace_value(text: &str, key: &str, old: &str, new: &str) -> String {
     let spellings = [format!("\"{old}\""), format!("'{old}'"), old.to_owned()];
     let replaced = |after_key: &str| {
         let value = after_key.trim_start_matches(['"', '\'']).strip_prefix(':')?.trim_start();
@@ -153,6 +153,6 @@ mod tests {
     fn only_the_value_of_the_key_changes() {
         let text = "# a\r\nk: a\r\nx: {k: 'a', \"k\":\"a\"}\nk: ab\nname: a";
         let expected = "# a\r\nk: \"*\"\r\nx: {k: \"*\", \"k\":\"*\"}\nk: ab\nname: a";
-        assert_eq!(super::with_value(text, "k", "a", "*"), expected);
+        assert_eq!(super::replace_value(text, "k", "a", "*"), expected);
     }
 }

@@ -16,14 +16,14 @@ pub struct Credentials {
     pub token: Option<String>,
 }
 
-pub struct Sources {
+pub struct ReferencedFiles {
     /// The directory that relative paths start from.
     pub base: PathBuf,
     /// The files that have been read.
     pub files: Vec<PathBuf>,
 }
 
-impl Sources {
+impl ReferencedFiles {
     pub fn new(base: PathBuf) -> Self {
         Self { base, files: Vec::new() }
     }
@@ -32,7 +32,7 @@ impl Sources {
         let cert = self.read(&user.client_certificate_data, &user.client_certificate).context("client-certificate")?;
         let key = self.read(&user.client_key_data, &user.client_key).context("client-key")?;
         let identity = match (cert, key) {
-            (Some(cert), Some(key)) => Some(identity(&cert, &key)?),
+            (Some(cert), Some(key)) => Some(parse_client_cert(&cert, &key)?),
             (None, None) => None,
             _ => bail!("client-certificate and client-key must be set together"),
         };
@@ -71,7 +71,7 @@ pub fn certificates(pem: Option<&[u8]>) -> anyhow::Result<Vec<CertificateDer<'st
     Ok(certs)
 }
 
-pub fn identity(cert: &[u8], key: &[u8]) -> anyhow::Result<CertifiedKey> {
+pub fn parse_client_cert(cert: &[u8], key: &[u8]) -> anyhow::Result<CertifiedKey> {
     let key = PrivateKeyDer::from_pem_slice(key).context("client-key")?;
     let certs = certificates(Some(cert)).context("client-certificate")?;
     CertifiedKey::from_der(certs, key, &daemon::tls::provider()).context("client-certificate and client-key")

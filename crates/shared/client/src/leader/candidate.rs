@@ -59,7 +59,7 @@ impl Args {
                 let (path, error) = (path.display(), format!("{error:#}"));
                 tracing::warn!(%path, error, "cannot use --leader-elect-identity-file; using a new identity");
             };
-            load_or_save(path, &mut id).inspect_err(warn).ok()
+            lock_identity_file(path, &mut id).inspect_err(warn).ok()
         });
         Candidate {
             identity: format!("{}_{id}", daemon::flags::host_name()),
@@ -70,7 +70,7 @@ impl Args {
 }
 
 /// Returns the locked file. Getting the lock proves that the previous user of the identity has exited.
-fn load_or_save(path: &Path, id: &mut String) -> anyhow::Result<File> {
+fn lock_identity_file(path: &Path, id: &mut String) -> anyhow::Result<File> {
     let file = File::options().read(true).write(true).create(true).truncate(false).mode(0o600).open(path)?;
     file.try_lock().context("cannot lock the file")?;
     let mut saved = String::new();

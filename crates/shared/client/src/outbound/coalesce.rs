@@ -19,26 +19,26 @@ use super::dial::{Dial, Stream};
 
 /// How long a waiting request delays its failure. hyper hands a new HTTP/2 connection to all waiting requests, except
 /// those whose own connection attempt has already failed.
-const HANDOVER: Duration = Duration::from_secs(2);
+const HTTP2_HANDOVER_WAIT: Duration = Duration::from_secs(2);
 
 #[derive(Clone, Debug, thiserror::Error)]
 #[error("a concurrent connection attempt failed: {0}")]
-struct Failed(String);
+struct DialError(String);
 
-struct Outcome {
-    is_http2: Result<bool, Failed>,
+struct DialOutcome {
+    is_http2: Result<bool, DialError>,
     /// The connection or the error. The first request that sees it takes it.
     result: Mutex<Option<Result<Stream, BoxError>>>,
 }
 
 /// A connection attempt. Every waiting request polls it, because the request that began it may no longer be polled.
-type Attempt = BoxFuture<'static, Arc<Outcome>>;
+type Attempt = BoxFuture<'static, Arc<DialOutcome>>;
 
 /// Wraps the connector of one hyper client.
 pub(super) fn coalesce(dial: Dial) -> Dial {
     let attempts = Mutex::new(HashMap::new());
     Dial::from_fn(move |url| {
-        let (attempt, dial) = (join(&mut attempts.lock(), &dial, &url), dial.clone());
+        let (attempt, dial) = (join_or_start_dial(&mut attempts.lock(), &dial, &url), dial.clone());
         async move {
             let outcome = attempt.await;
             let result = outcome.result.lock().take();
@@ -48,7 +48,7 @@ pub(super) fn coalesce(dial: Dial) -> Dial {
             if !outcome.is_http2.clone()? {
                 return dial.open(url).await;
             }
-            tokio::time::sleep(HANDOVER).await;
+            tokio::time::sleep(HTTP2_HANDOVER_WAIT).await;
             Err("the new connection was closed".into())
         }
         .boxed()
@@ -56,12 +56,12 @@ pub(super) fn coalesce(dial: Dial) -> Dial {
 }
 
 /// Returns the unfinished attempt for a URL, or a new one.
-fn join(attempts: &mut HashMap<Uri, WeakShared<Attempt>>, dial: &Dial, url: &Uri) -> Shared<Attempt> {
+fn join_or_start_dial(attempts: &mut HashMap<Uri, WeakShared<Attempt>>, dial: &Dial, url: &Uri) -> Shared<Attempt> {
     attempts.retain(|_, attempt| attempt.upgrade().is_some_and(|attempt| attempt.peek().is_none()));
     attempts.get(url).and_then(WeakShared::upgrade).unwrap_or_else(|| {
         let attempt = dial.open(url.clone()).map(|result| {
-            let is_http2 = result.as_ref().map(|stream| stream.connected().is_negotiated_h2()).map_err(describe);
-            Arc::new(Outcome { is_http2, result: Mutex::new(Some(result)) })
+            let is_http2 = result.as_ref().map(|stream| stream.connected().is_negotiated_h2()).map_err(to_dial_error);
+            Arc::new(DialOutcome { is_http2, result: Mutex::new(Some(result)) })
         });
         let attempt = attempt.boxed().shared();
         attempts.extend(attempt.downgrade().map(|weak| (url.clone(), weak)));
@@ -69,10 +69,10 @@ fn join(attempts: &mut HashMap<Uri, WeakShared<Attempt>>, dial: &Dial, url: &Uri
     })
 }
 
-fn describe(error: &BoxError) -> Failed {
+fn to_dial_error(error: &BoxError) -> DialError {
     let first: &(dyn Error + 'static) = &**error;
     let causes = std::iter::successors(Some(first), |&error| error.source());
-    Failed(Vec::from_iter(causes.map(ToString::to_string)).join(": "))
+    DialError(Vec::from_iter(causes.map(ToString::to_string)).join(": "))
 }
 
 #[cfg(test)]
@@ -141,7 +141,8 @@ mod tests {
         let mut suspended = dial.open(Uri::default());
         assert!(futures::poll!(&mut suspended).is_pending());
         for expected in ["0", "1"] {
-            let result = tokio::time::timeout(HANDOVER, dial.open(Uri::default())).await.expect("not blocked");
+            let result =
+                tokio::time::timeout(HTTP2_HANDOVER_WAIT, dial.open(Uri::default())).await.expect("not blocked");
             assert_eq!(result.err().map(|error| error.to_string()).as_deref(), Some(expected));
         }
     }

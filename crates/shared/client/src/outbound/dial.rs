@@ -14,7 +14,7 @@ use hyper_util::client::legacy::connect::{Connected, Connection, HttpConnector};
 use tower::{BoxError, Service, ServiceExt as _};
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
-const HEAD_START: Duration = Duration::from_millis(250);
+const NEXT_SERVER_DELAY: Duration = Duration::from_millis(250);
 
 type Dialing = BoxFuture<'static, Result<Stream, BoxError>>;
 
@@ -57,7 +57,7 @@ impl Dial {
 
     /// Unless `servers` is empty, connects to the first of them that accepts. Each has a head start over the next, as
     /// in RFC 8305, so a host that is switched off costs a quarter of a second.
-    pub(super) fn first_of(self, servers: Vec<Uri>) -> Self {
+    pub(super) fn race_servers(self, servers: Vec<Uri>) -> Self {
         if servers.is_empty() {
             return self;
         }
@@ -66,7 +66,7 @@ impl Dial {
                 let dial = self.clone();
                 async move {
                     if nth > 0 {
-                        tokio::time::sleep(HEAD_START * nth).await;
+                        tokio::time::sleep(NEXT_SERVER_DELAY * nth).await;
                     }
                     dial.open(server).await
                 }
@@ -103,7 +103,7 @@ pub struct Stream {
 
 impl Stream {
     /// Marks a connection to a proxy that expects absolute URLs in requests.
-    pub(super) fn forwarded(self) -> Self {
+    pub(super) fn via_http_proxy(self) -> Self {
         Self { is_forwarded: true, ..self }
     }
 }
@@ -161,10 +161,10 @@ mod tests {
         closed.bind(([127, 0, 0, 1], 0).into()).expect("a port");
         let [closed, open] = [closed.local_addr().expect("bound"), address]
             .map(|address| format!("https://{address}").parse::<Uri>().expect("a URL"));
-        let stream = Dial::default().first_of(vec![closed.clone(), open]).open(closed.clone()).await;
+        let stream = Dial::default().race_servers(vec![closed.clone(), open]).open(closed.clone()).await;
         let mut extras = http::Extensions::new();
         stream.expect("the second").connected().get_extras(&mut extras);
         assert_eq!(extras.get::<HttpInfo>().map(HttpInfo::remote_addr), Some(address));
-        assert!(Dial::default().first_of(Vec::new()).open(closed).await.is_err());
+        assert!(Dial::default().race_servers(Vec::new()).open(closed).await.is_err());
     }
 }

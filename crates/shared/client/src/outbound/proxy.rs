@@ -84,7 +84,7 @@ impl Proxy {
                 }
                 Dial::new(tunnel).open(url)
             } else {
-                to_proxy.open(address).map_ok(Stream::forwarded).boxed()
+                to_proxy.open(address).map_ok(Stream::via_http_proxy).boxed()
             };
             // The causes are flattened because some callers show only the innermost one.
             dialing

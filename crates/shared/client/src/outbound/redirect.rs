@@ -12,7 +12,7 @@ const MAX_REDIRECTS: usize = 10;
 
 /// Marks a request that was redirected to another scheme, host or port, even if it came back afterwards.
 #[derive(Clone)]
-pub(super) struct LeftOrigin;
+pub(super) struct CrossOriginRedirect;
 
 #[derive(Clone)]
 pub(super) struct Redirects {
@@ -47,7 +47,7 @@ impl Policy<Full<Bytes>, BoxError> for Redirects {
     fn on_request(&mut self, request: &mut Request<Full<Bytes>>) {
         if self.left_origin {
             request.headers_mut().remove(http::header::AUTHORIZATION);
-            request.extensions_mut().insert(LeftOrigin);
+            request.extensions_mut().insert(CrossOriginRedirect);
         }
     }
 

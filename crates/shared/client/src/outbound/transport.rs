@@ -24,7 +24,7 @@ use super::dial::Dial;
 use super::proxy::Proxy;
 use super::tls;
 use super::user::User;
-use crate::metrics::Call;
+use crate::metrics::InFlightRequest;
 
 const MAX_IDLE_PER_HOST: usize = 25;
 const IDLE_TIMEOUT: Duration = Duration::from_secs(90);
@@ -131,19 +131,19 @@ impl Transport {
             }
             settings.dial = proxy.dial(settings.dial, to_proxy);
         }
-        settings.dial = settings.dial.first_of(settings.servers.clone());
+        settings.dial = settings.dial.race_servers(settings.servers.clone());
         Ok(Arc::new(Self { settings, tls, server_name, connections: Mutex::default() }))
     }
 
     /// Returns a transport with the same settings and its own connections.
-    pub fn fork(&self) -> Self {
+    pub fn with_new_connections(&self) -> Self {
         let (settings, tls, server_name) = (self.settings.clone(), self.tls.clone(), self.server_name.clone());
         Self { settings, tls, server_name, connections: Mutex::default() }
     }
 
     /// Returns a transport for other hosts, without the credentials and the server name.
     pub fn anonymous(&self) -> Self {
-        let mut transport = self.fork();
+        let mut transport = self.with_new_connections();
         (transport.settings.user, transport.server_name) = (User::default(), None);
         transport
     }
@@ -163,7 +163,7 @@ impl Transport {
             if *disable_compression {
                 headers.remove(header::ACCEPT_ENCODING);
             }
-            let call = Call::begin(&request);
+            let call = InFlightRequest::begin(&request);
             let sending = self.client(credential.identity.as_ref()).request(request);
             let response = sending.await;
             if let Some(call) = call {

@@ -29,7 +29,7 @@ pub(crate) struct Credential {
 
 impl Credential {
     pub fn new(identity: Option<CertifiedKey>, token: Option<&str>) -> anyhow::Result<Self> {
-        let authorization = token.map(|token| sensitive(&format!("Bearer {token}"))).transpose()?;
+        let authorization = token.map(|token| sensitive_header(&format!("Bearer {token}"))).transpose()?;
         Ok(Self { identity: identity.map(Arc::new), authorization, expires: None })
     }
 
@@ -40,22 +40,22 @@ impl Credential {
 
 pub(crate) fn basic_auth(name: &str, password: &str) -> HeaderValue {
     let encoded = base64::prelude::BASE64_STANDARD.encode(format!("{name}:{password}"));
-    sensitive(&format!("Basic {encoded}")).expect("base64 is valid in a header")
+    sensitive_header(&format!("Basic {encoded}")).expect("base64 is valid in a header")
 }
 
-fn sensitive(text: &str) -> anyhow::Result<HeaderValue> {
+fn sensitive_header(text: &str) -> anyhow::Result<HeaderValue> {
     let mut value = HeaderValue::from_bytes(text.as_bytes()).context("the token contains control characters")?;
     value.set_sensitive(true);
     Ok(value)
 }
 
 /// Provides credentials that change over time.
-pub(crate) trait Source: Send {
+pub(crate) trait CredentialSource: Send {
     fn fetch(&mut self) -> BoxFuture<'_, anyhow::Result<Credential>>;
 }
 
 struct Cache {
-    source: Box<dyn Source>,
+    source: Box<dyn CredentialSource>,
     state: State,
 }
 
@@ -90,7 +90,7 @@ impl User {
         Self { provider: Provider::Fixed(Arc::new(credential)), impersonation: HeaderMap::new() }
     }
 
-    pub(crate) fn from_source(source: impl Source + 'static) -> Self {
+    pub(crate) fn from_source(source: impl CredentialSource + 'static) -> Self {
         let cache = Cache { source: Box::new(source), state: State::Empty };
         Self { provider: Provider::Cached(Arc::new(Mutex::new(cache))), impersonation: HeaderMap::new() }
     }

@@ -12,8 +12,8 @@ use super::lanes::Lanes;
 
 /// This many of the most recent keys are served immediately. The rest wait for `OLDER_KEYS_DELAY`, because sorting them
 /// blocks a thread.
-pub const LATEST: usize = 64;
-pub const HEAD_START: Duration = Duration::from_millis(200);
+pub const IMMEDIATE_KEYS: usize = 64;
+pub const OLDER_KEYS_DELAY: Duration = Duration::from_millis(200);
 
 pub(super) struct Backlog<T> {
     /// Each key with the sequence number of its last addition, or 0 if it is not urgent.
@@ -51,9 +51,9 @@ impl<T: Clone + Eq + Hash> Backlog<T> {
     }
 
     /// Starts serving the backlog, most recent keys first. No keys are added afterwards.
-    pub fn close(&mut self) {
-        self.enqueue_since(1, LATEST);
-        self.resumes = (self.order.len() < self.len()).then(|| Instant::now() + HEAD_START);
+    pub fn start_serving(&mut self) {
+        self.enqueue_since(1, IMMEDIATE_KEYS);
+        self.resumes = (self.order.len() < self.len()).then(|| Instant::now() + OLDER_KEYS_DELAY);
     }
 
     /// Adds up to `limit` keys with a sequence number of at least `since` to the order, most recent first.

@@ -19,22 +19,22 @@ impl<T: Clone + Eq + Hash + Send + 'static> Queue<T> {
     }
 
     /// Runs temporary workers beside the `permanent` ones until the token is cancelled.
-    pub(super) async fn run_overflow<F, Fut>(&self, permanent: usize, token: &CancellationToken, work: F)
+    pub(super) async fn run_temporary_workers<F, Fut>(&self, permanent: usize, token: &CancellationToken, work: F)
     where
         F: Fn(T) -> Fut + Clone + Send + 'static,
         Fut: Future<Output = Outcome> + Send,
     {
         let mut temporary = JoinSet::new();
-        while token.run_until_cancelled(self.saturated(permanent)).await.is_some() {
+        while token.run_until_cancelled(self.wait_until_workers_blocked(permanent)).await.is_some() {
             while temporary.try_join_next().is_some() {}
             let running = permanent + temporary.len();
-            if self.active() >= running {
+            if self.active_count() >= running {
                 for _ in running..self.wanted_workers(permanent) {
                     let (queue, token, work) = (self.clone(), token.clone(), work.clone());
                     temporary.spawn(async move {
-                        while let Some(key) = queue.next_if_needed(permanent, &token).await {
+                        while let Some(key) = queue.next_for_temporary_worker(permanent, &token).await {
                             let outcome = work(key.clone());
-                            queue.complete(key, outcome).await;
+                            queue.process_key(key, outcome).await;
                         }
                     });
                 }
@@ -44,27 +44,27 @@ impl<T: Clone + Eq + Hash + Send + 'static> Queue<T> {
     }
 
     /// Waits until all permanent workers are busy, and then for [`BLOCKED_AFTER`].
-    async fn saturated(&self, permanent: usize) {
+    async fn wait_until_workers_blocked(&self, permanent: usize) {
         let signal = {
             let mut inner = self.inner.lock();
             inner.saturated_at = permanent;
             inner.saturated.clone()
         };
-        while self.active() < permanent {
+        while self.active_count() < permanent {
             signal.notified().await;
         }
         sleep(BLOCKED_AFTER).await;
     }
 
     /// Returns the next key for a temporary worker, or `None` once that worker is not needed.
-    async fn next_if_needed(&self, permanent: usize, token: &CancellationToken) -> Option<T> {
-        if self.active() >= self.wanted_workers(permanent) {
+    async fn next_for_temporary_worker(&self, permanent: usize, token: &CancellationToken) -> Option<T> {
+        if self.active_count() >= self.wanted_workers(permanent) {
             return None;
         }
-        timeout(BLOCKED_AFTER, self.next_until(token)).await.ok()?
+        timeout(BLOCKED_AFTER, self.next_until_cancelled(token)).await.ok()?
     }
 
-    fn active(&self) -> usize {
+    fn active_count(&self) -> usize {
         self.inner.lock().active.len()
     }
 
@@ -97,7 +97,7 @@ mod tests {
             }
         };
         timeout(Duration::from_secs(60), queue.run(4, &token, work)).await.expect_err("it runs until cancelled");
-        (queue.active(), reached.is_cancelled())
+        (queue.active_count(), reached.is_cancelled())
     }
 
     #[tokio::test(start_paused = true)]

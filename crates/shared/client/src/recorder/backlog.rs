@@ -16,11 +16,11 @@ const MAX_BYTES: usize = 32 << 20;
 /// Further room that only Warning events can take.
 const WARNING_RESERVE_BYTES: usize = 4 << 20;
 /// The number of lanes in a namespace, which bounds its concurrent writes.
-const LANES: u64 = 64;
+const LANES_PER_NAMESPACE: u64 = 64;
 /// The approximate size of a lane's task while it waits.
 const LANE_BYTES: usize = 1024;
 
-pub(super) struct Queued {
+pub(super) struct QueuedEvent {
     /// [`EventDetails`] as JSON, in one allocation instead of a dozen.
     details: Box<[u8]>,
     pub kind: Type,
@@ -29,23 +29,23 @@ pub(super) struct Queued {
     pub since: Instant,
 }
 
-pub(super) struct Details {
+pub(super) struct EventDetails {
     pub about: ObjectReference,
     pub related: Option<ObjectReference>,
     pub reason: String,
     pub message: String,
 }
 
-impl Queued {
+impl QueuedEvent {
     pub fn new(about: &ObjectReference, kind: Type, reason: &str, message: &str, action: Option<&Action>) -> Self {
         let related = action.and_then(|action| action.related.as_ref());
         let details = serde_json::to_vec(&(about, related, reason, message)).expect("strings encode").into();
         Self { details, kind, action: action.map(|action| action.action), at: Timestamp::now(), since: Instant::now() }
     }
 
-    pub fn details(&self) -> Details {
+    pub fn details(&self) -> EventDetails {
         let (about, related, reason, message) = serde_json::from_slice(&self.details).expect("encoded by `new`");
-        Details { about, related, reason, message }
+        EventDetails { about, related, reason, message }
     }
 
     fn bytes(&self) -> usize {
@@ -55,7 +55,7 @@ impl Queued {
 
 /// The state that the lanes of one namespace share.
 #[derive(Default)]
-pub(super) struct Namespace {
+pub(super) struct NamespaceWriteLocks {
     pub name: String,
     /// Allows one write even while other namespaces hold all shared slots.
     pub own_slot: Mutex<()>,
@@ -64,35 +64,37 @@ pub(super) struct Namespace {
 }
 
 pub(super) struct Lane {
-    pub namespace: Arc<Namespace>,
+    pub namespace: Arc<NamespaceWriteLocks>,
     number: u64,
 }
 
 #[derive(Debug)]
-pub(super) struct Full;
+pub(super) struct BacklogFull;
 
 /// The queued Events of each lane. A lane has an entry for exactly as long as its writer task runs.
-type Lanes = BTreeMap<u64, VecDeque<Queued>>;
+type Lanes = BTreeMap<u64, VecDeque<QueuedEvent>>;
 
 #[derive(Default)]
 pub(super) struct Backlog {
-    namespaces: BTreeMap<String, (Arc<Namespace>, Lanes)>,
+    namespaces: BTreeMap<String, (Arc<NamespaceWriteLocks>, Lanes)>,
     /// The size of the queued Events, including those that are being written.
     bytes: usize,
 }
 
 impl Backlog {
     /// Queues an Event. Returns its lane if that needs a new task.
-    pub fn push(&mut self, about: &ObjectReference, event: Queued) -> Result<Option<Lane>, Full> {
+    pub fn push(&mut self, about: &ObjectReference, event: QueuedEvent) -> Result<Option<Lane>, BacklogFull> {
         let reserve = if event.kind == Type::Warning { WARNING_RESERVE_BYTES } else { 0 };
         if self.bytes + event.bytes() > MAX_BYTES + reserve {
-            return Err(Full);
+            return Err(BacklogFull);
         }
         self.bytes += event.bytes();
         let name = about.namespace.as_deref().filter(|name| !name.is_empty()).unwrap_or("default");
-        let new = || (Arc::new(Namespace { name: name.to_owned(), ..Namespace::default() }), Lanes::new());
+        let new = || {
+            (Arc::new(NamespaceWriteLocks { name: name.to_owned(), ..NamespaceWriteLocks::default() }), Lanes::new())
+        };
         let (namespace, lanes) = self.namespaces.entry(name.to_owned()).or_insert_with(new);
-        let number = BuildHasherDefault::<DefaultHasher>::new().hash_one(&about.name) % LANES;
+        let number = BuildHasherDefault::<DefaultHasher>::new().hash_one(&about.name) % LANES_PER_NAMESPACE;
         match lanes.entry(number) {
             Entry::Occupied(lane) => {
                 lane.into_mut().push_back(event);
@@ -107,8 +109,8 @@ impl Backlog {
     }
 
     /// Frees the room of the lane's `previous` Event and returns the next one. After `None`, the lane's task must exit.
-    pub fn next(&mut self, lane: &Lane, previous: Option<&Queued>) -> Option<Queued> {
-        self.bytes -= previous.map_or(0, Queued::bytes);
+    pub fn next(&mut self, lane: &Lane, previous: Option<&QueuedEvent>) -> Option<QueuedEvent> {
+        self.bytes -= previous.map_or(0, QueuedEvent::bytes);
         let (_, lanes) = self.namespaces.get_mut(&lane.namespace.name)?;
         let next = lanes.get_mut(&lane.number)?.pop_front();
         if next.is_none() {
@@ -129,8 +131,10 @@ mod tests {
     #[test]
     fn a_flood_of_normal_events_leaves_room_for_warnings() {
         let (mut backlog, about) = (Backlog::default(), ObjectReference::default());
-        let event =
-            |kind| Queued { details: vec![0; MAX_BYTES / 32].into(), ..Queued::new(&about, kind, "", "", None) };
+        let event = |kind| QueuedEvent {
+            details: vec![0; MAX_BYTES / 32].into(),
+            ..QueuedEvent::new(&about, kind, "", "", None)
+        };
         let lane = backlog.push(&about, event(Type::Normal)).expect("empty").expect("a new lane");
         let accepted = [Type::Normal, Type::Warning]
             .map(|kind| (0..40).filter(|_| backlog.push(&about, event(kind)).is_ok()).count());

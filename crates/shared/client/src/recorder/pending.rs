@@ -11,9 +11,9 @@ const STALL_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Clones share the count.
 #[derive(Clone, Default)]
-pub(super) struct Pending(watch::Sender<usize>);
+pub(super) struct PendingEventCount(watch::Sender<usize>);
 
-impl Pending {
+impl PendingEventCount {
     pub fn add(&self) {
         // Only written Events count as progress, so a new one does not wake `flush`.
         self.0.send_if_modified(|count| {

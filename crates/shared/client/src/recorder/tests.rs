@@ -9,7 +9,7 @@ use serde_json::Value;
 use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep};
 
-use super::writer::{COMBINE_FROM, MAX_AGE, SHARED_WRITES, THROTTLE_ABOVE_COUNT};
+use super::writer::{COMBINE_THRESHOLD, MAX_AGE, SHARED_WRITE_SLOTS, THROTTLE_ABOVE_COUNT};
 use super::*;
 
 /// Returns a recorder, and a channel with each request's method and whether its body contains one of `marks`.
@@ -64,8 +64,8 @@ async fn many_that_differ_in_their_words_become_one() {
     let (recorder, mut told) = recorder(&["(combined from similar events): "]);
     for n in 1..=12 {
         recorder.event(&ObjectReference::default(), Type::Normal, "Made", n.to_string());
-        let method = if n > COMBINE_FROM { http::Method::PATCH } else { http::Method::POST };
-        assert_eq!(told.recv().await, Some((method, n >= COMBINE_FROM)), "{n}");
+        let method = if n > COMBINE_THRESHOLD { http::Method::PATCH } else { http::Method::POST };
+        assert_eq!(told.recv().await, Some((method, n >= COMBINE_THRESHOLD)), "{n}");
     }
 }
 
@@ -144,7 +144,7 @@ fn storing(status: fn(usize, Duration) -> u16) -> (Recorder, Arc<Mutex<Server>>)
         }
     });
     let writer = Writer::new(Client::new(service, "default"), EventSource::default());
-    (Recorder::with_pending(writer, Pending::default()), server)
+    (Recorder::with_pending(writer, PendingEventCount::default()), server)
 }
 
 fn record(recorder: &Recorder, pod: usize) {
@@ -157,7 +157,7 @@ async fn a_burst_during_an_outage_is_written_concurrently_afterwards() {
     let (recorder, server) = storing(|_, time| if time.as_secs() < 30 { 503 } else { 200 });
     (0..20_000).for_each(|pod| record(&recorder, pod));
     sleep(Duration::from_secs(29)).await;
-    assert!(server.lock().requests.len() < SHARED_WRITES + 10, "only one lane retries");
+    assert!(server.lock().requests.len() < SHARED_WRITE_SLOTS + 10, "only one lane retries");
     // One at a time, they would take 200 s.
     sleep(Duration::from_secs(20)).await;
     assert_eq!(server.lock().counts.len(), 20_000);

@@ -18,14 +18,14 @@ use serde_json::json;
 use tokio::sync::Semaphore;
 use tokio::time::{Instant, sleep_until, timeout};
 
-use super::backlog::{Details, Namespace, Queued};
+use super::backlog::{EventDetails, NamespaceWriteLocks, QueuedEvent};
 use crate::backoff;
 use crate::metrics::count_dropped_events;
 
 /// Concurrent writes that any namespace can use, in addition to one of its own.
-pub(super) const SHARED_WRITES: usize = 64;
+pub(super) const SHARED_WRITE_SLOTS: usize = 64;
 /// Writes can hang in 256 namespaces without stalling the others.
-const MAX_WRITES: usize = SHARED_WRITES + 256;
+const MAX_WRITES: usize = SHARED_WRITE_SLOTS + 256;
 /// This is longer than the API server's default `--request-timeout`.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(70);
 /// An Event of this age is no longer retried.
@@ -34,7 +34,7 @@ pub(super) const MAX_AGE: Duration = Duration::from_secs(15 * 60);
 const MAX_SERIES: usize = 4096;
 /// Events about one object with one reason are combined once there are this many different messages, each within
 /// [`COMBINE_WINDOW`] of the last.
-pub(super) const COMBINE_FROM: usize = 10;
+pub(super) const COMBINE_THRESHOLD: usize = 10;
 const COMBINE_WINDOW: SignedDuration = SignedDuration::from_mins(10);
 /// An Event with a higher count is written only once per [`THROTTLE_INTERVAL`].
 pub(super) const THROTTLE_ABOVE_COUNT: i32 = 25;
@@ -48,7 +48,7 @@ struct Series {
     count: i32,
 }
 
-struct Write {
+struct SeriesUpdate {
     key: u64,
     series: Series,
     is_combined: bool,
@@ -74,18 +74,18 @@ impl Writer {
             hasher: RandomState::new(),
             series: Mutex::default(),
             similar: Mutex::default(),
-            shared_slots: Semaphore::new(SHARED_WRITES),
+            shared_slots: Semaphore::new(SHARED_WRITE_SLOTS),
             all_slots: Semaphore::new(MAX_WRITES),
         }
     }
 
     /// Calls for the same object must not overlap.
-    pub async fn write_or_drop(&self, namespace: &Namespace, event: &Queued) {
+    pub async fn write_or_drop(&self, namespace: &NamespaceWriteLocks, event: &QueuedEvent) {
         let Some(mut write) = self.correlate(event) else { return };
         let (mut errors, mut retrying) = (0, None);
         loop {
             let is_patch = write.series.count > 1;
-            let delay = match self.attempt(namespace, event, &write).await {
+            let delay = match self.try_write(namespace, event, &write).await {
                 Ok(()) => break,
                 // An earlier attempt has created the Event, and only its response was lost.
                 Err(kube::Error::Api(status)) if status.code == 409 && !is_patch => break,
@@ -97,7 +97,7 @@ impl Writer {
                 // A 429, a 5xx or a connection error is retried.
                 Err(error) if backoff::is_transient(&error) && event.since.elapsed() < MAX_AGE => {
                     errors += 1;
-                    backoff::after(&error, errors)
+                    backoff::delay_after_error(&error, errors)
                 }
                 Err(error) => return record_dropped(event, &error),
             };
@@ -112,24 +112,24 @@ impl Writer {
 
     /// Counts an Event, and returns `None` if it need not be written. As in events.k8s.io, Events with an action are
     /// never combined.
-    fn correlate(&self, event: &Queued) -> Option<Write> {
-        let (Details { about, reason, message, .. }, at) = (event.details(), event.at);
+    fn correlate(&self, event: &QueuedEvent) -> Option<SeriesUpdate> {
+        let (EventDetails { about, reason, message, .. }, at) = (event.details(), event.at);
         let ObjectReference { kind, namespace, name, uid, field_path, .. } = about;
         let similar_key = self.hasher.hash_one((kind, namespace, name, uid, field_path, event.kind, reason));
         let (exact, mut known) = (self.hasher.hash_one((similar_key, message)), self.series.lock());
         let is_combined = event.action.is_none()
             && !known.contains_key(&exact)
-            && self.count_similar(similar_key, at) >= COMBINE_FROM;
+            && self.count_similar(similar_key, at) >= COMBINE_THRESHOLD;
         let key = if is_combined { similar_key } else { exact };
         let Some(series) = known.get_mut(&key) else {
-            return Some(Write { key, series: Series { first: at, written: at, count: 1 }, is_combined });
+            return Some(SeriesUpdate { key, series: Series { first: at, written: at, count: 1 }, is_combined });
         };
         series.count = series.count.saturating_add(1);
         if series.count > THROTTLE_ABOVE_COUNT && at.duration_since(series.written) < THROTTLE_INTERVAL {
             return None;
         }
         series.written = at;
-        Some(Write { key, series: *series, is_combined })
+        Some(SeriesUpdate { key, series: *series, is_combined })
     }
 
     fn count_similar(&self, key: u64, at: Timestamp) -> usize {
@@ -139,7 +139,12 @@ impl Writer {
         *count
     }
 
-    async fn attempt(&self, namespace: &Namespace, event: &Queued, write: &Write) -> kube::Result<()> {
+    async fn try_write(
+        &self,
+        namespace: &NamespaceWriteLocks,
+        event: &QueuedEvent,
+        write: &SeriesUpdate,
+    ) -> kube::Result<()> {
         let _slot = tokio::select! {
             biased;
             own = namespace.own_slot.lock() => (Some(own), None),
@@ -156,8 +161,13 @@ impl Writer {
         timeout(REQUEST_TIMEOUT, send).await.unwrap_or_else(|late| Err(kube::Error::Service(late.into())))
     }
 
-    fn request(&self, namespace: &str, queued: &Queued, write: &Write) -> kube::Result<http::Request<Vec<u8>>> {
-        let Details { about, related, reason, mut message } = queued.details();
+    fn request(
+        &self,
+        namespace: &str,
+        queued: &QueuedEvent,
+        write: &SeriesUpdate,
+    ) -> kube::Result<http::Request<Vec<u8>>> {
+        let EventDetails { about, related, reason, mut message } = queued.details();
         let (Series { first, count, .. }, at) = (write.series, queued.at);
         if write.is_combined {
             message.insert_str(0, "(combined from similar events): ");
@@ -200,7 +210,7 @@ fn cleared_if_full<T>(table: &mut HashMap<u64, T>) -> &mut HashMap<u64, T> {
     table
 }
 
-fn record_dropped(event: &Queued, error: &kube::Error) {
+fn record_dropped(event: &QueuedEvent, error: &kube::Error) {
     count_dropped_events(event.kind.name(), 1);
     let reason = event.details().reason;
     if backoff::is_transient(error) {

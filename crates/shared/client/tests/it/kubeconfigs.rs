@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use client::connect::{connect_interactive, connect_to};
+use client::connect::{connect_interactive, connect_with_config};
 use client::kubeconfig::{self, Kubeconfig};
 use serde_json::{Value, json};
 
@@ -96,10 +96,10 @@ async fn exec_credentials_are_cached_until_they_expire_or_get_a_401() {
     user["exec"]["provideClusterInfo"] = true.into();
     let cluster = json!({"extensions": [{"name": "client.authentication.k8s.io/exec", "extension": {"a": 1}}]});
     let config = kubeconfig::read(&fixture.kubeconfig(cluster, user)).expect("valid");
-    let detached = connect_to(config.clone().into_static().expect("valid"), "test").expect("a client");
+    let detached = connect_with_config(config.clone().without_plugins().expect("valid"), "test").expect("a client");
     assert_eq!(get(&detached, "/").await.expect("no plugin runs")["authorization"], Value::Null);
 
-    let client = connect_to(config, "test").expect("a client");
+    let client = connect_with_config(config, "test").expect("a client");
     let provide = |status: Value| fixture.write("output", &json!({"apiVersion": V1, "status": status}).to_string());
     let sent = async |path: &str, key: &str| get(&client, path).await.expect("a response")[key].clone();
     provide(json!({"token": "a", "expirationTimestamp": "2000-01-01T00:00:00Z"}));

@@ -11,7 +11,7 @@ use hyper::body::{Bytes, Incoming};
 use hyper_util::rt::TokioIo;
 use jiff::Timestamp;
 use parking_lot::Mutex;
-use pki::{Authority, Leaf, Pair};
+use pki::{Authority, CertAndKey, Leaf};
 use serde_json::{Value, json};
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
 use tokio::net::{TcpListener, TcpStream};
@@ -53,7 +53,7 @@ impl Fixture {
         format!("https://{}", serve(self.tls.clone(), self.requests.clone()).await)
     }
 
-    pub fn issue(&self, user: &str) -> Pair {
+    pub fn issue(&self, user: &str) -> CertAndKey {
         self.ca.issue(&Leaf::client(user, None), Timestamp::now()).expect("issued")
     }
 
@@ -124,7 +124,7 @@ async fn serve(tls: TlsAcceptor, log: Log<Value>) -> SocketAddr {
         while let Ok((stream, _)) = listener.accept().await {
             let Ok(stream) = tls.accept(stream).await else { continue };
             let session = stream.get_ref().1;
-            let certificate = session.peer_certificates().map(|chain| pki::request::in_pem(&chain[0]));
+            let certificate = session.peer_certificates().map(|chain| pki::request::certificate_pem(&chain[0]));
             let (echo, log) = (json!({"certificate": certificate, "sni": session.server_name()}), log.clone());
             let service = hyper::service::service_fn(move |request| respond(request, echo.clone(), log.clone()));
             tokio::spawn(hyper::server::conn::http1::Builder::new().serve_connection(TokioIo::new(stream), service));

@@ -70,13 +70,13 @@ where
             Some(suppressed) => {
                 let mut line = String::new();
                 self.inner.format_event(context, Writer::new(&mut line), event)?;
-                out.write_str(&with_count(line.trim_end(), self.format, suppressed))
+                out.write_str(&with_suppressed_count(line.trim_end(), self.format, suppressed))
             }
         }
     }
 }
 
-fn with_count(line: &str, format: LogFormat, suppressed: u64) -> String {
+fn with_suppressed_count(line: &str, format: LogFormat, suppressed: u64) -> String {
     match (format, line.strip_suffix('}')) {
         (LogFormat::Json, Some(open)) => format!("{open},\"suppressed\":{suppressed}}}\n"),
         _ => format!("{line} suppressed={suppressed}\n"),
@@ -99,7 +99,7 @@ mod tests {
 
     #[test]
     fn the_count_keeps_the_format_of_the_line() {
-        assert_eq!(with_count(r#"{"a":{}}"#, LogFormat::Json, 3), "{\"a\":{},\"suppressed\":3}\n");
-        assert_eq!(with_count("a={}", LogFormat::Text, 3), "a={} suppressed=3\n");
+        assert_eq!(with_suppressed_count(r#"{"a":{}}"#, LogFormat::Json, 3), "{\"a\":{},\"suppressed\":3}\n");
+        assert_eq!(with_suppressed_count("a={}", LogFormat::Text, 3), "a={} suppressed=3\n");
     }
 }

@@ -23,10 +23,10 @@ use crate::tls::{Error, read_ca_bundle};
 use crate::watch_file::reload_on_change;
 
 /// How long a connection's certificate counts as verified.
-const VERIFIED_FOR: Duration = Duration::from_secs(60);
+const VERIFICATION_TTL: Duration = Duration::from_secs(60);
 
 #[derive(Debug)]
-struct Files {
+struct CaAndCrlPaths {
     ca: PathBuf,
     crl: Option<PathBuf>,
 }
@@ -34,17 +34,17 @@ struct Files {
 /// A verifier that is rebuilt when its files change.
 #[derive(Debug)]
 struct Reloading<V> {
-    files: Files,
+    files: CaAndCrlPaths,
     current: ArcSwap<V>,
     /// Incremented on each reload.
     generation: AtomicU64,
-    build: fn(&Files) -> Result<V, Error>,
+    build: fn(&CaAndCrlPaths) -> Result<V, Error>,
 }
 
 impl<V: Send + Sync + 'static> Reloading<V> {
     /// Loads now, and again whenever a file changes (the task ends with the last reference). Needs a runtime.
-    fn load(ca: &Path, crl: Option<&Path>, build: fn(&Files) -> Result<V, Error>) -> Result<Arc<Self>, Error> {
-        let files = Files { ca: ca.to_owned(), crl: crl.map(Path::to_owned) };
+    fn load(ca: &Path, crl: Option<&Path>, build: fn(&CaAndCrlPaths) -> Result<V, Error>) -> Result<Arc<Self>, Error> {
+        let files = CaAndCrlPaths { ca: ca.to_owned(), crl: crl.map(Path::to_owned) };
         let current = ArcSwap::from_pointee(build(&files)?);
         let this = Arc::new(Self { files, current, generation: AtomicU64::new(1), build });
         if let Err(error) = reload_on_change([ca].into_iter().chain(crl), &this, Self::reload) {
@@ -87,10 +87,10 @@ struct ClientCas {
 }
 
 impl ClientCas {
-    fn build(files: &Files) -> Result<ClientCas, Error> {
+    fn build(files: &CaAndCrlPaths) -> Result<ClientCas, Error> {
         let revoked = files.crl.as_deref().map(Revoked::read).transpose()?.unwrap_or_default();
         let authorities = read_ca_bundle(&files.ca)?;
-        Ok(ClientCas { names: authorities.names(), authorities, revoked })
+        Ok(ClientCas { names: authorities.issuer_names(), authorities, revoked })
     }
 
     fn verify(
@@ -188,7 +188,7 @@ impl PeerCertificates {
     pub fn is_trusted(&self) -> bool {
         let generation = self.trust.generation();
         let mut known = self.known.lock();
-        if known.is_none_or(|(by, at)| by != generation || at.elapsed() > VERIFIED_FOR) {
+        if known.is_none_or(|(by, at)| by != generation || at.elapsed() > VERIFICATION_TTL) {
             *known = self.trust.trusts(&self.chain).then(|| (generation, Instant::now()));
         }
         known.is_some() && self.validity.as_ref().is_some_and(Validity::is_valid)

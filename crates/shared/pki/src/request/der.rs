@@ -7,7 +7,7 @@
 use yasna::{ASN1Error, ASN1ErrorKind, ASN1Result, BERReader, Tag, parse_der};
 
 /// Object identifiers in DER. The OID of an X.520 attribute is this prefix plus one byte.
-const X520: &[u8] = b"\x06\x03\x55\x04";
+const X520_OID_PREFIX: &[u8] = b"\x06\x03\x55\x04";
 const COMMON_NAME: u8 = 3;
 const ORGANIZATION: u8 = 10;
 /// The other attributes that kubectl shows: serial number, country, locality, province, street, unit and postal code.
@@ -16,7 +16,7 @@ const ALTERNATIVE_NAMES: &[u8] = b"\x06\x03\x55\x1d\x11";
 const EXTENSION_REQUEST: &[u8] = b"\x06\x09\x2a\x86\x48\x86\xf7\x0d\x01\x09\x0e";
 
 /// The only valid tag for each of the nine kinds of GeneralName.
-const NAMES: [u8; 9] = [0xa0, 0x81, 0x82, 0xa3, 0xa4, 0xa5, 0x86, 0x87, 0x88];
+const GENERAL_NAME_TAGS: [u8; 9] = [0xa0, 0x81, 0x82, 0xa3, 0xa4, 0xa5, 0x86, 0x87, 0x88];
 
 fn ensure(holds: bool) -> ASN1Result<()> {
     if holds { Ok(()) } else { Err(ASN1Error::new(ASN1ErrorKind::Invalid)) }
@@ -40,7 +40,7 @@ pub fn name(der: &[u8]) -> ASN1Result<Name> {
     ensure(!sets.iter().any(Vec::is_empty))?;
     let (mut name, mut kept) = (Name::default(), Vec::<(Vec<u8>, Vec<u8>)>::new());
     for (kind, value) in sets.into_iter().flatten() {
-        match (kind.strip_prefix(X520), text(&value)?) {
+        match (kind.strip_prefix(X520_OID_PREFIX), text(&value)?) {
             (Some([COMMON_NAME]), Some(text)) => {
                 kept.retain(|(earlier, _)| *earlier != kind);
                 name.common_name = text;
@@ -105,7 +105,7 @@ pub fn alternative_names(attributes: &[u8]) -> ASN1Result<Vec<Vec<u8>>> {
     let extensions = parse_der(&values[0], |reader| reader.collect_sequence_of(extension))?;
     let Some(names) = find_unique(extensions, ALTERNATIVE_NAMES)? else { return Ok(Vec::new()) };
     let names = parse_der(&names, |reader| reader.collect_sequence_of(|name| name.read_der()))?;
-    ensure(names.iter().all(|name| NAMES.contains(&name[0])))?;
+    ensure(names.iter().all(|name| GENERAL_NAME_TAGS.contains(&name[0])))?;
     Ok(names)
 }
 

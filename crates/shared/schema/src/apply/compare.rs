@@ -56,7 +56,7 @@ fn visit(old: Option<&Value>, new: Option<&Value>, present: [bool; 2], of: Type<
         return mark_field(old, new, map.map(|structure| members(old, new, present, &structure)).unwrap_or_default());
     }
     let below = match structure {
-        Structure::Keyed(..) | Structure::Set => items(old, new, &structure),
+        Structure::Keyed(..) | Structure::Set => diff_items(old, new, &structure),
         _ => members(old, new, present, &structure),
     };
     // A value that was added or removed entirely also contributes its own path.
@@ -85,7 +85,7 @@ fn mark_field(old: Option<&Value>, new: Option<&Value>, mut diff: Diff) -> Diff 
 
 fn attach(diff: &mut Diff, step: impl Fn() -> Element, below: Diff) {
     for (parent, branch) in diff.iter_mut().zip(below).filter(|(_, branch)| !branch.is_empty()) {
-        parent.below.put(step(), branch);
+        parent.below.insert_subtree(step(), branch);
     }
 }
 
@@ -96,14 +96,14 @@ fn members(old: Option<&Value>, new: Option<&Value>, present: [bool; 2], structu
     let added = new.iter().filter(|(name, _)| !old.contains_key(*name)).map(|(name, after)| (name, None, Some(after)));
     for (name, before, after) in kept.chain(added).filter(|(_, before, after)| before != after) {
         let is_implied = present[0] && before.is_none() || present[1] && after.is_none();
-        let always = is_implied && structure.always_has(name);
+        let always = is_implied && structure.is_always_present(name);
         let present = [before.is_some() || present[0] && always, after.is_some() || present[1] && always];
         attach(&mut diff, || Element::field(name), visit(before, after, present, structure.member_or_any(name)));
     }
     diff
 }
 
-fn items(old: Option<&Value>, new: Option<&Value>, structure: &Structure<'_>) -> Diff {
+fn diff_items(old: Option<&Value>, new: Option<&Value>, structure: &Structure<'_>) -> Diff {
     let (old, new, mut diff) = (by_element(old, structure), by_element(new, structure), Diff::default());
     for element in old.keys().chain(new.keys().filter(|e| !old.contains_key(*e))) {
         let all = [&old, &new].map(|items| items.get(element).map_or(&[][..], Vec::as_slice));

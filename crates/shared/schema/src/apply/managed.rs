@@ -119,9 +119,9 @@ impl fmt::Display for Entry {
 pub struct ManagedError(String);
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Managed(pub Vec<Entry>);
+pub struct ManagedFields(pub Vec<Entry>);
 
-impl Managed {
+impl ManagedFields {
     /// Reads the entries of an object. The list is empty if it has no `managedFields`.
     pub fn of(object: &Value) -> Result<Self, ManagedError> {
         match object["metadata"].get("managedFields") {
@@ -150,7 +150,7 @@ impl Managed {
             metadata.remove("managedFields");
             return;
         }
-        self.0.sort_by(|a, b| key(a).cmp(&key(b)));
+        self.0.sort_by(|a, b| sort_key(a).cmp(&sort_key(b)));
         metadata.insert("managedFields".to_owned(), self.0.into_iter().map(Entry::encode).collect());
     }
 
@@ -163,13 +163,13 @@ impl Managed {
     }
 
     /// Merges the oldest `Update` entries until at most [`MAX_UPDATERS`] remain.
-    pub(super) fn cap(&mut self) {
+    pub(super) fn merge_oldest_updates(&mut self) {
         let updaters = self.0.iter().filter(|entry| entry.operation == Operation::Update).count();
         let mut excess = updaters.saturating_sub(MAX_UPDATERS);
         if excess == 0 {
             return;
         }
-        self.0.sort_by(|a, b| (a.manager != ANCIENT, key(a)).cmp(&(b.manager != ANCIENT, key(b))));
+        self.0.sort_by(|a, b| (a.manager != ANCIENT, sort_key(a)).cmp(&(b.manager != ANCIENT, sort_key(b))));
         let mut oldest: BTreeMap<String, Entry> = BTreeMap::new();
         for entry in std::mem::take(&mut self.0) {
             if excess == 0 || entry.operation == Operation::Apply {
@@ -187,7 +187,7 @@ impl Managed {
 }
 
 /// Sorts `Apply` entries first, then older entries, then by manager name.
-fn key(entry: &Entry) -> (Operation, &str, &str, &str, &str) {
+fn sort_key(entry: &Entry) -> (Operation, &str, &str, &str, &str) {
     let time = entry.time.as_deref().unwrap_or_default();
     (entry.operation, time, &entry.manager, &entry.api_version, &entry.subresource)
 }

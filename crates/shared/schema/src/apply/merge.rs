@@ -22,8 +22,9 @@ pub(super) fn merge_without_managed_fields(live: &Value, config: &Value, node: &
     else {
         return merge(live, config, node);
     };
-    let mut object = maps(old, new, &root, Some("metadata"));
-    object.insert("metadata".to_owned(), maps(old_metadata, new_metadata, &metadata, Some(MANAGED_FIELDS)).into());
+    let mut object = merge_maps(old, new, &root, Some("metadata"));
+    object
+        .insert("metadata".to_owned(), merge_maps(old_metadata, new_metadata, &metadata, Some(MANAGED_FIELDS)).into());
     object.into()
 }
 
@@ -38,12 +39,12 @@ fn merged(live: Option<&Value>, config: Option<&Value>, of: Type<'_>) -> Option<
         (Structure::Keyed(..) | Structure::Set, Value::Array(old), Value::Array(new))
             if !old.is_empty() || !new.is_empty() =>
         {
-            Some(Value::Array(lists(old, new, &structure)))
+            Some(Value::Array(merge_lists(old, new, &structure)))
         }
         (Structure::Fields(_) | Structure::Map(_), Value::Object(old), Value::Object(new))
             if !old.is_empty() || !new.is_empty() =>
         {
-            Some(Value::Object(maps(old, new, &structure, None)))
+            Some(Value::Object(merge_maps(old, new, &structure, None)))
         }
         // A null does not remove the members of a granular list or map.
         (Structure::Keyed(..) | Structure::Set, Value::Array(items), Value::Null) if !items.is_empty() => {
@@ -56,7 +57,7 @@ fn merged(live: Option<&Value>, config: Option<&Value>, of: Type<'_>) -> Option<
     }
 }
 
-fn maps(
+fn merge_maps(
     old: &Map<String, Value>,
     new: &Map<String, Value>,
     structure: &Structure<'_>,
@@ -73,7 +74,7 @@ fn maps(
 
 /// Merges two lists. The configuration's items keep its order. Items that only the live object has keep their position
 /// relative to the shared items.
-fn lists(old: &[Value], new: &[Value], structure: &Structure<'_>) -> Vec<Value> {
+fn merge_lists(old: &[Value], new: &[Value], structure: &Structure<'_>) -> Vec<Value> {
     let old: Vec<(Option<Element>, &Value)> = old.iter().map(|item| (structure.item(item).ok(), item)).collect();
     let new: Vec<(Element, &Value)> = new.iter().filter_map(|item| Some((structure.item(item).ok()?, item))).collect();
     let mut before: BTreeMap<&Element, Vec<&Value>> = BTreeMap::new();

@@ -14,10 +14,10 @@ mod reconcile;
 mod set;
 mod typed;
 
-pub use managed::{Entry, Managed, ManagedError, Operation};
+pub use managed::{Entry, ManagedError, ManagedFields, Operation};
 pub use overlay::overlay;
-pub use path::{Element, show};
-pub use reconcile::{ApplyError, Conflict, Convert, Request, apply, unchanged, update};
+pub use path::{Element, format_path};
+pub use reconcile::{ApplyError, Conflict, Convert, Request, apply, unchanged_fields, update};
 pub use set::FieldSet;
 pub use typed::TypeError;
 

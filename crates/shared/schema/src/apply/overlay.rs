@@ -3,18 +3,18 @@
 use serde_json::Value;
 
 use super::merge;
-use super::path::{Element, show};
-use super::typed::{Structure, Type, Walk};
+use super::path::{Element, format_path};
+use super::typed::{FieldCollector, Structure, Type};
 use crate::node::Node;
 
 /// Fails if the configuration does not match the schema, or sets an atomic list or map, whose other content would be
 /// lost.
 pub fn overlay(live: &Value, config: &Value, node: &Node) -> Result<Value, String> {
-    if let Some(type_error) = Walk::over(config, node).errors.first() {
+    if let Some(type_error) = FieldCollector::from_value(config, node).errors.first() {
         return Err(type_error.to_string());
     }
     let mut atomic_paths = Vec::new();
-    atomics(config, Type::of(node), &mut Vec::new(), &mut atomic_paths);
+    collect_atomic_paths(config, Type::of(node), &mut Vec::new(), &mut atomic_paths);
     if !atomic_paths.is_empty() {
         return Err(format!(
             "invalid ApplyConfiguration: may not mutate atomic arrays, maps or structs: {}",
@@ -24,14 +24,14 @@ pub fn overlay(live: &Value, config: &Value, node: &Node) -> Result<Value, Strin
     Ok(merge::merge(live, config, node))
 }
 
-fn atomics(value: &Value, of: Type<'_>, path: &mut Vec<Element>, found: &mut Vec<String>) {
+fn collect_atomic_paths(value: &Value, of: Type<'_>, path: &mut Vec<Element>, found: &mut Vec<String>) {
     let structure = of.structure([Some(value), None]);
     match (value, &structure) {
-        (Value::Object(_) | Value::Array(_), Structure::Leaf) => found.push(show(path)),
+        (Value::Object(_) | Value::Array(_), Structure::Leaf) => found.push(format_path(path)),
         (Value::Object(members), _) => {
             for (name, member) in members {
                 path.push(Element::field(name));
-                atomics(member, structure.member_or_any(name), path, found);
+                collect_atomic_paths(member, structure.member_or_any(name), path, found);
                 path.pop();
             }
         }
@@ -39,7 +39,7 @@ fn atomics(value: &Value, of: Type<'_>, path: &mut Vec<Element>, found: &mut Vec
             for item in items {
                 let Ok(element) = structure.item(item) else { continue };
                 path.push(element);
-                atomics(item, structure.items(), path, found);
+                collect_atomic_paths(item, structure.items(), path, found);
                 path.pop();
             }
         }

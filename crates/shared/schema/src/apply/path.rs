@@ -25,17 +25,17 @@ impl Element {
         for (at, (name, value)) in pairs.into_iter().enumerate() {
             text.push_str(if at > 0 { "," } else { "" });
             match value {
-                Value::String(value) if is_plain(name) && is_plain(value) => {
+                Value::String(value) if needs_no_escapes(name) && needs_no_escapes(value) => {
                     text.extend(["\"", name, "\":\"", value, "\""])
                 }
-                _ => _ = write!(text, "{}:{}", Value::from(name), Scalar(value)),
+                _ => _ = write!(text, "{}:{}", Value::from(name), CanonicalScalar(value)),
             }
         }
         Self(text + "}")
     }
 
     pub fn value(value: &Value) -> Self {
-        Self(format!("v:{}", Scalar(value)))
+        Self(format!("v:{}", CanonicalScalar(value)))
     }
 
     pub(super) fn index(at: usize) -> Self {
@@ -83,20 +83,20 @@ impl Element {
 }
 
 /// Returns whether JSON writes this text without escapes.
-fn is_plain(text: &str) -> bool {
+fn needs_no_escapes(text: &str) -> bool {
     text.bytes().all(|byte| byte >= b' ' && byte != b'"' && byte != b'\\')
 }
 
 /// Recognizes the most common canonical key, `{"name":"text"}`.
 fn is_plain_key(key: &str) -> bool {
     let pair = key.strip_prefix("{\"").and_then(|rest| rest.strip_suffix("\"}")?.split_once('"'));
-    pair.is_some_and(|(name, rest)| is_plain(name) && rest.strip_prefix(":\"").is_some_and(is_plain))
+    pair.is_some_and(|(name, rest)| needs_no_escapes(name) && rest.strip_prefix(":\"").is_some_and(needs_no_escapes))
 }
 
 /// Formats equal numbers identically: `1.0` becomes `1`.
-struct Scalar<'a>(&'a Value);
+struct CanonicalScalar<'a>(&'a Value);
 
-impl fmt::Display for Scalar<'_> {
+impl fmt::Display for CanonicalScalar<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self.0.as_f64() {
             Some(number) if self.0.is_f64() && number.fract() == 0.0 && number.abs() < 1e15 => write!(f, "{number:.0}"),
@@ -121,6 +121,6 @@ impl fmt::Display for Element {
     }
 }
 
-pub fn show(path: &[impl fmt::Display]) -> String {
+pub fn format_path(path: &[impl fmt::Display]) -> String {
     path.iter().map(|step| api::field::shortened(&step.to_string()).to_owned()).collect()
 }

@@ -3,17 +3,17 @@
 use serde_json::{Map, Value};
 
 use super::path::Element;
-use super::set::{Branch, FieldSet, Paths};
+use super::set::{Branch, FieldSet, SubtreeRef};
 use super::typed::{Structure, Type};
 use crate::node::Node;
 
 pub(super) fn remove(object: &Value, paths: &FieldSet, node: &Node) -> Value {
-    without(object, paths.root(), Type::of(node)).unwrap_or(Value::Object(Map::new()))
+    without_paths(object, paths.root(), Type::of(node)).unwrap_or(Value::Object(Map::new()))
 }
 
 /// Returns the value without the paths, or `None` if nothing remains.
-fn without(value: &Value, paths: Paths<'_>, of: Type<'_>) -> Option<Value> {
-    if paths.ends() {
+fn without_paths(value: &Value, paths: SubtreeRef<'_>, of: Type<'_>) -> Option<Value> {
+    if paths.is_leaf() {
         return Some(value.clone());
     }
     let structure = of.structure([Some(value), None]);
@@ -22,14 +22,14 @@ fn without(value: &Value, paths: Paths<'_>, of: Type<'_>) -> Option<Value> {
         (Structure::Leaf, Value::Array(_) | Value::Object(_)) => None,
         (Structure::Keyed(..) | Structure::Set, Value::Array(items)) => {
             let left = items.iter().filter_map(|item| {
-                let branch = structure.item(item).ok().and_then(|element| paths.at(element.text()));
+                let branch = structure.item(item).ok().and_then(|element| paths.child(element.text()));
                 prune_child(item, branch, structure.items(), Some(Value::Null))
             });
             non_empty(Value::Array(left.collect()))
         }
         (Structure::Fields(_) | Structure::Map(_), Value::Object(members)) => {
             let left = members.iter().filter_map(|(name, member)| {
-                let branch = paths.at(Element::field(name).text());
+                let branch = paths.child(Element::field(name).text());
                 // An emptied struct stays, because a manager may own it. Otherwise its own path is in the set.
                 let is_field = matches!(&structure, Structure::Fields(object) if object.field(name).is_some());
                 let emptied = (is_field && member.is_object()).then(|| Map::new().into());
@@ -42,11 +42,11 @@ fn without(value: &Value, paths: Paths<'_>, of: Type<'_>) -> Option<Value> {
 }
 
 /// Prunes one member or item. If only its content is removed, it becomes `emptied`.
-fn prune_child(value: &Value, branch: Option<Paths<'_>>, of: Type<'_>, emptied: Option<Value>) -> Option<Value> {
+fn prune_child(value: &Value, branch: Option<SubtreeRef<'_>>, of: Type<'_>, emptied: Option<Value>) -> Option<Value> {
     match branch {
         None => Some(value.clone()),
         Some(branch) if branch.is_member() => None,
-        Some(branch) => without(value, branch, of).or(emptied),
+        Some(branch) => without_paths(value, branch, of).or(emptied),
     }
 }
 
@@ -61,12 +61,12 @@ fn non_empty(value: Value) -> Option<Value> {
 
 /// Adds every named parent field of a member to the set. Entries of maps and lists are not added.
 pub(super) fn with_named_fields(set: &FieldSet, node: &Node) -> FieldSet {
-    named(set.root(), Type::of(node))
+    add_named_fields(set.root(), Type::of(node))
 }
 
-fn named(paths: Paths<'_>, of: Type<'_>) -> FieldSet {
+fn add_named_fields(paths: SubtreeRef<'_>, of: Type<'_>) -> FieldSet {
     let (structure, mut set) = (of.structure([None, None]), FieldSet::default());
-    for (step, branch) in paths.steps() {
+    for (step, branch) in paths.children() {
         let step = Element::canonical(step);
         let (is_field, below) = match step.field_name() {
             Some(name) => {
@@ -74,7 +74,10 @@ fn named(paths: Paths<'_>, of: Type<'_>) -> FieldSet {
             }
             None => (false, structure.items()),
         };
-        set.put(step, Branch { member: branch.is_member() || is_field, below: named(branch, below) });
+        set.insert_subtree(
+            step,
+            Branch { member: branch.is_member() || is_field, below: add_named_fields(branch, below) },
+        );
     }
     set
 }

@@ -12,10 +12,10 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::StatusCause;
 use serde_json::Value;
 
 use super::compare::Comparison;
-use super::managed::{Entry, Managed, Operation};
-use super::path::{Element, show};
+use super::managed::{Entry, ManagedFields, Operation};
+use super::path::{Element, format_path};
 use super::set::FieldSet;
-use super::typed::{Type, TypeError, Walk};
+use super::typed::{FieldCollector, Type, TypeError};
 use super::{merge, prune};
 use crate::node::Node;
 
@@ -40,7 +40,7 @@ static NEVER_OWNED: LazyLock<FieldSet> = LazyLock::new(|| {
     set
 });
 
-static OWNERS: LazyLock<FieldSet> = LazyLock::new(|| FieldSet::from_iter(["metadata.managedFields"]));
+static MANAGED_FIELDS_PATH: LazyLock<FieldSet> = LazyLock::new(|| FieldSet::from_iter(["metadata.managedFields"]));
 
 /// Converts an object to the given API version, and returns it with that version's schema. Returns `None` if it cannot.
 pub type Convert<'a> = &'a (dyn Fn(&str, &Value) -> Option<(Value, Node)> + Sync);
@@ -79,7 +79,7 @@ impl Request<'_> {
     /// The results are shared, because a client may send thousands of entries.
     fn changes(
         &self,
-        managed: &Managed,
+        managed: &ManagedFields,
         old: &Value,
         new: &Value,
         in_request_version: &Rc<Changes>,
@@ -123,7 +123,7 @@ impl Request<'_> {
 }
 
 /// Returns the ownership after a write other than an apply has changed `old` to `new`.
-pub fn update(old: &Value, new: &Value, mut managed: Managed, request: Request<'_>) -> Managed {
+pub fn update(old: &Value, new: &Value, mut managed: ManagedFields, request: Request<'_>) -> ManagedFields {
     managed.reconcile_atomic(request);
     let in_request_version = Rc::new(Changes::from(request.compare(old, new)));
     managed.remove_changed(&request.changes(&managed, old, new, &in_request_version));
@@ -141,7 +141,7 @@ pub fn update(old: &Value, new: &Value, mut managed: Managed, request: Request<'
             None => managed.0.push(own),
         }
     }
-    managed.cap();
+    managed.merge_oldest_updates();
     managed
 }
 
@@ -161,15 +161,15 @@ pub enum ApplyError {
 }
 
 /// Applies a configuration to `live`, which is empty for a new object. Returns the result and its ownership. The result
-/// has no `managedFields` until [`Managed::write`] adds them.
+/// has no `managedFields` until [`ManagedFields::write`] adds them.
 pub fn apply(
     live: &Value,
     config: &Value,
-    mut managed: Managed,
+    mut managed: ManagedFields,
     request: Request<'_>,
     force: bool,
-) -> Result<(Value, Managed), ApplyError> {
-    let walk = Walk::over(config, request.node);
+) -> Result<(Value, ManagedFields), ApplyError> {
+    let walk = FieldCollector::from_value(config, request.node);
     if !walk.errors.is_empty() {
         return Err(ApplyError::TypeErrors(walk.errors));
     }
@@ -189,7 +189,7 @@ pub fn apply(
         Some(last) => prune_omitted(merged, last, &own, &managed, request),
         None => merged,
     };
-    let compared = request.compare(live, &object).without(&OWNERS);
+    let compared = request.compare(live, &object).without(&MANAGED_FIELDS_PATH);
     let is_same = compared.is_same();
     // Passing the same object twice saves a call to a conversion webhook.
     let changes = request.changes(
@@ -219,7 +219,7 @@ fn is_equal(one: &Value, other: &Value) -> bool {
     one.eq(other)
 }
 
-impl Managed {
+impl ManagedFields {
     /// Removes the changed fields from their previous owners.
     fn remove_changed(&mut self, changes: &[Rc<Changes>]) {
         for (entry, changes) in self.0.iter_mut().zip(changes) {
@@ -242,7 +242,7 @@ impl Managed {
     }
 }
 
-fn reject_conflicts(managed: &Managed, changes: &[Rc<Changes>]) -> Result<(), ApplyError> {
+fn reject_conflicts(managed: &ManagedFields, changes: &[Rc<Changes>]) -> Result<(), ApplyError> {
     let of_entry = |(entry, changes): (&Entry, &Rc<Changes>)| {
         let manager = api::field::shortened(&entry.to_string()).to_owned();
         let paths = entry.fields.intersection(&changes.changed).paths();
@@ -254,19 +254,20 @@ fn reject_conflicts(managed: &Managed, changes: &[Rc<Changes>]) -> Result<(), Ap
 }
 
 /// Returns the fields of `specified` that have the same value in `live`, or `None` if `specified` does not match the schema.
-pub fn unchanged(specified: &Value, live: &Value, node: &Node) -> Option<FieldSet> {
-    let walk = Walk::over(specified, node);
+pub fn unchanged_fields(specified: &Value, live: &Value, node: &Node) -> Option<FieldSet> {
+    let walk = FieldCollector::from_value(specified, node);
     let compared = Comparison::of(specified, live, node);
     let kept = walk.set.difference(&compared.modified).difference(&compared.added).difference(&compared.removed);
     walk.errors.is_empty().then_some(kept)
 }
 
 /// Removes the fields that the manager applied last time and now omits, unless another manager owns them.
-fn prune_omitted(merged: Value, last: &Entry, now: &Entry, others: &Managed, request: Request<'_>) -> Value {
+fn prune_omitted(merged: Value, last: &Entry, now: &Entry, others: &ManagedFields, request: Request<'_>) -> Value {
     if last.api_version == now.api_version && last.fields.is_subset(&now.fields) {
         return merged;
     }
-    let fields_of = |object: &Value, node: &Node| prune::with_named_fields(&Walk::over(object, node).set, node);
+    let fields_of =
+        |object: &Value, node: &Node| prune::with_named_fields(&FieldCollector::from_value(object, node).set, node);
     let mut owned: BTreeMap<&str, FieldSet> = BTreeMap::new();
     others.0.iter().chain([now]).for_each(|entry| owned.entry(&entry.api_version).or_default().add(&entry.fields));
     // Unknown versions are folded into one, because each costs a walk of the object and a client can invent any number.
@@ -310,19 +311,19 @@ impl ApplyError {
                 // Upstream returns 500 here, although this is a client error.
                 ApiError::bad_request(format!("failed to create typed patch object ({object}): {message}"))
             }
-            Self::Conflicts(conflicts) => conflict(&conflicts[..conflicts.len().min(MAX_CONFLICTS)]),
+            Self::Conflicts(conflicts) => conflict_error(&conflicts[..conflicts.len().min(MAX_CONFLICTS)]),
         }
     }
 }
 
-fn conflict(conflicts: &[Conflict]) -> ApiError {
+fn conflict_error(conflicts: &[Conflict]) -> ApiError {
     let cause = |conflict: &Conflict| StatusCause {
         reason: Some("FieldManagerConflict".to_owned()),
         message: Some(format!("conflict with {}", conflict.manager)),
-        field: Some(show(&conflict.path)),
+        field: Some(format_path(&conflict.path)),
     };
     let message = match conflicts {
-        [one] => format!("Apply failed with 1 conflict: conflict with {}: {}", one.manager, show(&one.path)),
+        [one] => format!("Apply failed with 1 conflict: conflict with {}: {}", one.manager, format_path(&one.path)),
         many => {
             let mut message = format!("Apply failed with {} conflicts: ", many.len());
             for (at, conflict) in many.iter().enumerate() {
@@ -330,7 +331,7 @@ fn conflict(conflicts: &[Conflict]) -> ApiError {
                 if !is_same_manager {
                     let _ = write!(message, "{}conflicts with {}:", if first { "" } else { "\n" }, conflict.manager);
                 }
-                let _ = write!(message, "\n- {}", show(&conflict.path));
+                let _ = write!(message, "\n- {}", format_path(&conflict.path));
             }
             message
         }

@@ -31,12 +31,12 @@ impl Branch {
         !self.member && self.below.is_empty()
     }
 
-    fn open(written: Value) -> Self {
+    fn from_json(written: Value) -> Self {
         let Value::Object(mut steps) = written else { return Self::default() };
         Self { member: steps.is_empty() || steps.remove(SELF).is_some(), below: FieldSet(steps) }
     }
 
-    fn close(self) -> Option<Value> {
+    fn into_json(self) -> Option<Value> {
         if self.is_empty() {
             return None;
         }
@@ -49,48 +49,48 @@ impl Branch {
 }
 
 #[derive(Clone, Copy)]
-pub(super) struct Paths<'a>(&'a Map<String, Value>);
+pub(super) struct SubtreeRef<'a>(&'a Map<String, Value>);
 
-impl<'a> Paths<'a> {
+impl<'a> SubtreeRef<'a> {
     /// Whether the path that ends here is a member.
     pub fn is_member(self) -> bool {
         self.0.is_empty() || self.0.contains_key(SELF)
     }
 
-    pub fn ends(self) -> bool {
+    pub fn is_leaf(self) -> bool {
         self.0.is_empty()
     }
 
-    pub fn at(self, step: &str) -> Option<Self> {
+    pub fn child(self, step: &str) -> Option<Self> {
         self.0.get(step)?.as_object().map(Self)
     }
 
-    pub fn steps(self) -> impl Iterator<Item = (&'a str, Self)> {
+    pub fn children(self) -> impl Iterator<Item = (&'a str, Self)> {
         let steps = self.0.iter().filter(|(step, _)| *step != SELF);
         steps.filter_map(|(step, below)| Some((step.as_str(), Self(below.as_object()?))))
     }
 
     fn is_subset(self, other: Self) -> bool {
-        self.steps().all(|(step, ours)| {
-            other.at(step).is_some_and(|theirs| (!ours.is_member() || theirs.is_member()) && ours.is_subset(theirs))
+        self.children().all(|(step, ours)| {
+            other.child(step).is_some_and(|theirs| (!ours.is_member() || theirs.is_member()) && ours.is_subset(theirs))
         })
     }
 
     fn intersection(self, other: Self) -> FieldSet {
         let mut common = FieldSet::default();
-        for (step, ours) in self.steps() {
-            let Some(theirs) = other.at(step) else { continue };
+        for (step, ours) in self.children() {
+            let Some(theirs) = other.child(step) else { continue };
             let both = Branch { member: ours.is_member() && theirs.is_member(), below: ours.intersection(theirs) };
-            common.put(Element::canonical(step), both);
+            common.insert_subtree(Element::canonical(step), both);
         }
         common
     }
 
     fn collect(self, path: &mut Vec<Arc<Element>>, found: &mut Vec<Vec<Arc<Element>>>) {
-        for (step, _) in self.steps().filter(|(_, below)| below.is_member()) {
+        for (step, _) in self.children().filter(|(_, below)| below.is_member()) {
             found.push(path.iter().cloned().chain([Arc::new(Element::canonical(step))]).collect());
         }
-        for (step, below) in self.steps() {
+        for (step, below) in self.children() {
             path.push(Arc::new(Element::canonical(step)));
             below.collect(path, found);
             path.pop();
@@ -112,11 +112,11 @@ impl FieldSet {
         match fields.as_object()? {
             // Stored sets are canonical, and cloning a map is faster than inserting each key.
             steps if !steps.contains_key(SELF) && is_canonical(steps) => Some(Self(steps.clone())),
-            _ => Self::rebuild(fields),
+            _ => Self::canonicalize(fields),
         }
     }
 
-    fn rebuild(fields: &Value) -> Option<Self> {
+    fn canonicalize(fields: &Value) -> Option<Self> {
         let mut set = Self::default();
         for (name, below) in fields.as_object()? {
             if name != SELF && name.as_bytes().get(1) != Some(&b':') {
@@ -127,7 +127,10 @@ impl FieldSet {
                 continue;
             }
             let step = Element::decode(name)?;
-            set.put(step, Branch { member: Paths(below.as_object()?).is_member(), below: Self::rebuild(below)? });
+            set.insert_subtree(
+                step,
+                Branch { member: SubtreeRef(below.as_object()?).is_member(), below: Self::canonicalize(below)? },
+            );
         }
         Some(set)
     }
@@ -141,22 +144,22 @@ impl FieldSet {
         self.0.is_empty()
     }
 
-    pub(super) fn root(&self) -> Paths<'_> {
-        Paths(&self.0)
+    pub(super) fn root(&self) -> SubtreeRef<'_> {
+        SubtreeRef(&self.0)
     }
 
     /// Adds a subtree under an element that the set does not have yet.
-    pub(super) fn put(&mut self, step: Element, branch: Branch) {
-        if let Some(written) = branch.close() {
+    pub(super) fn insert_subtree(&mut self, step: Element, branch: Branch) {
+        if let Some(written) = branch.into_json() {
             self.0.insert(step.into_text(), written);
         }
     }
 
-    fn change(&mut self, step: &str, change: impl FnOnce(&mut Branch)) {
+    fn modify_subtree(&mut self, step: &str, change: impl FnOnce(&mut Branch)) {
         let mut slot = self.0.get_mut(step);
-        let mut branch = slot.as_mut().map(|written| Branch::open(written.take())).unwrap_or_default();
+        let mut branch = slot.as_mut().map(|written| Branch::from_json(written.take())).unwrap_or_default();
         change(&mut branch);
-        match (slot, branch.close()) {
+        match (slot, branch.into_json()) {
             (Some(slot), Some(written)) => *slot = written,
             (None, Some(written)) => drop(self.0.insert(step.to_owned(), written)),
             (Some(_), None) => drop(self.0.remove(step)),
@@ -166,26 +169,26 @@ impl FieldSet {
 
     pub fn insert(&mut self, path: &[Element]) {
         let Some((first, rest)) = path.split_first() else { return };
-        self.change(first.text(), |branch| {
+        self.modify_subtree(first.text(), |branch| {
             branch.member |= rest.is_empty();
             branch.below.insert(rest);
         });
     }
 
     pub fn has<E: Borrow<Element>>(&self, path: &[E]) -> bool {
-        let end = path.iter().try_fold(self.root(), |paths, step| paths.at(Element::text(step.borrow())));
-        !path.is_empty() && end.is_some_and(Paths::is_member)
+        let end = path.iter().try_fold(self.root(), |paths, step| paths.child(Element::text(step.borrow())));
+        !path.is_empty() && end.is_some_and(SubtreeRef::is_member)
     }
 
     pub fn add(&mut self, other: &Self) {
-        self.with(other.root());
+        self.add_subtree(other.root());
     }
 
-    fn with(&mut self, other: Paths<'_>) {
-        for (step, theirs) in other.steps() {
-            self.change(step, |ours| {
+    fn add_subtree(&mut self, other: SubtreeRef<'_>) {
+        for (step, theirs) in other.children() {
+            self.modify_subtree(step, |ours| {
                 ours.member |= theirs.is_member();
-                ours.below.with(theirs);
+                ours.below.add_subtree(theirs);
             });
         }
     }
@@ -197,28 +200,28 @@ impl FieldSet {
 
     /// Removes the members of `other`, but not their descendants.
     pub fn remove(&mut self, other: &Self) {
-        self.without(other.root(), false);
+        self.subtract_subtree(other.root(), false);
     }
 
     /// Removes the members of `other` and their descendants.
     pub(crate) fn remove_below(&mut self, other: &Self) {
-        self.without(other.root(), true);
+        self.subtract_subtree(other.root(), true);
     }
 
-    fn without(&mut self, other: Paths<'_>, below: bool) {
-        if other.ends() {
+    fn subtract_subtree(&mut self, other: SubtreeRef<'_>, below: bool) {
+        if other.is_leaf() {
             return;
         }
         // Iterate over our own elements, because one large change is subtracted from many small sets.
         self.0.retain(|step, written| {
-            let Some(theirs) = other.at(step) else { return true };
+            let Some(theirs) = other.child(step) else { return true };
             if theirs.is_member() && below {
                 return false;
             }
-            let mut ours = Branch::open(written.take());
+            let mut ours = Branch::from_json(written.take());
             ours.member &= !theirs.is_member();
-            ours.below.without(theirs, below);
-            *written = ours.close().unwrap_or_default();
+            ours.below.subtract_subtree(theirs, below);
+            *written = ours.into_json().unwrap_or_default();
             !written.is_null()
         });
     }
@@ -269,7 +272,7 @@ mod tests {
         for _ in 0..3 {
             let above = |below: &Value| steps.map(|step| [json!({step: below}), json!({step: below, "f:b": {}})]);
             sets = sets.iter().flat_map(above).flatten().collect();
-            sets.iter().for_each(|set| assert_eq!(FieldSet::decode(set), FieldSet::rebuild(set), "{set}"));
+            sets.iter().for_each(|set| assert_eq!(FieldSet::decode(set), FieldSet::canonicalize(set), "{set}"));
         }
     }
 }

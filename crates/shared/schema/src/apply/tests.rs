@@ -3,10 +3,10 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use serde_json::{Value, json};
 
 use super::compare::Comparison;
-use super::managed::{Entry, Managed, Operation};
+use super::managed::{Entry, ManagedFields, Operation};
 use super::merge::merge;
-use super::typed::Walk;
-use super::{ApplyError, Element, FieldSet, Request, apply, show, unchanged, update};
+use super::typed::FieldCollector;
+use super::{ApplyError, Element, FieldSet, Request, apply, format_path, unchanged_fields, update};
 use crate::builtin::Schemas;
 use crate::node::Node;
 
@@ -63,14 +63,14 @@ impl World {
 
     fn update(&mut self, manager: &str, mut new: Value) {
         let now = self.tick();
-        let managed = Managed::of(&self.object).expect("owners");
+        let managed = ManagedFields::of(&self.object).expect("owners");
         update(&self.object, &new, managed, self.request(manager, &now)).write(&mut new);
         self.object = new;
     }
 
     fn apply(&mut self, manager: &str, config: &Value, force: bool) -> Result<(), ApplyError> {
         let now = self.tick();
-        let managed = Managed::of(&self.object).expect("owners");
+        let managed = ManagedFields::of(&self.object).expect("owners");
         let (mut object, managed) = apply(&self.object, config, managed, self.request(manager, &now), force)?;
         managed.write(&mut object);
         self.object = object;
@@ -78,7 +78,7 @@ impl World {
     }
 
     fn owned(&self, manager: &str) -> Value {
-        let managed = Managed::of(&self.object).expect("owners");
+        let managed = ManagedFields::of(&self.object).expect("owners");
         managed.0.iter().find(|e| e.manager == manager).map_or(Value::Null, |e| e.fields.clone().encode())
     }
 }
@@ -121,13 +121,13 @@ fn sets_are_added_and_taken_away() {
     assert!(below.is_empty());
     let path = [Element::field("a"), Element::field("b")];
     assert!(a.has(&path) && !a.has(&path[..0]) && !b.has(&path[..1]));
-    assert_eq!(a.paths().iter().map(|p| show(p)).collect::<Vec<_>>(), [".a", ".c", ".a.b"]);
+    assert_eq!(a.paths().iter().map(|p| format_path(p)).collect::<Vec<_>>(), [".a", ".c", ".a.b"]);
 }
 
 #[test]
 fn what_a_configuration_says() {
     let specified = |spec: Value| {
-        let walk = Walk::over(&json!({"spec": {"template": {"spec": spec}}}), deployments().node());
+        let walk = FieldCollector::from_value(&json!({"spec": {"template": {"spec": spec}}}), deployments().node());
         let messages: Vec<String> = walk.errors.iter().map(ToString::to_string).collect();
         let fields = walk.set.encode();
         (fields.pointer("/f:spec/f:template/f:spec").cloned().unwrap_or_default(), messages)
@@ -346,7 +346,7 @@ fn the_status_is_not_owned_through_the_object() {
 fn times_tell_of_changes() {
     let mut world = config_maps();
     let time = |world: &World, manager: &str| {
-        let managed = Managed::of(&world.object).expect("owners");
+        let managed = ManagedFields::of(&world.object).expect("owners");
         managed.0.into_iter().find(|e| e.manager == manager).and_then(|e| e.time)
     };
     let wanted = config(json!({"a": "1"}));
@@ -369,7 +369,7 @@ fn old_updates_are_kept_under_one_name() {
         object["metadata"]["managedFields"] = world.object["metadata"]["managedFields"].clone();
         world.update(&format!("m{at:02}"), object);
     }
-    let managed = Managed::of(&world.object).expect("owners");
+    let managed = ManagedFields::of(&world.object).expect("owners");
     assert_eq!(managed.0.len(), 10);
     assert_eq!(world.owned("ancient-changes"), json!({"f:data": {".": {}, "f:k00": {}, "f:k01": {}, "f:k02": {}}}));
     assert_eq!(world.owned("m00"), Value::Null);
@@ -379,14 +379,14 @@ fn old_updates_are_kept_under_one_name() {
 fn owners_are_read_strictly() {
     let check = |entry: Value, expected: &str| {
         let object = json!({"metadata": {"managedFields": [entry]}});
-        assert_eq!(Managed::of(&object).map_err(|e| e.to_string()), Err(expected.to_owned()));
+        assert_eq!(ManagedFields::of(&object).map_err(|e| e.to_string()), Err(expected.to_owned()));
     };
     check(json!({"operation": "Eat"}), "operation must be `Apply` or `Update`");
     check(json!({"operation": "Apply"}), "apiVersion must not be empty");
     check(json!({"operation": "Apply", "apiVersion": "v1"}), "missing fieldsType in managed fields entry 0");
     let other = json!({"operation": "Apply", "apiVersion": "v1", "fieldsType": "V2"});
     check(other, "invalid fieldsType \"V2\" in managed fields entry 0");
-    assert_eq!(Managed::of(&json!({})), Ok(Managed::default()));
+    assert_eq!(ManagedFields::of(&json!({})), Ok(ManagedFields::default()));
 }
 
 #[test]
@@ -400,15 +400,15 @@ fn appliers_come_first_then_the_older() {
         fields: set(&json!({"f:data": {}})),
     };
     let mut object = json!({"metadata": {}});
-    Managed(vec![
+    ManagedFields(vec![
         entry("c", Operation::Update, "2026-01-01T00:00:00Z"),
         entry("b", Operation::Apply, "2026-01-02T00:00:00Z"),
         entry("a", Operation::Apply, "2026-01-03T00:00:00Z"),
     ])
     .write(&mut object);
-    let names: Vec<String> = Managed::of(&object).expect("owners").0.into_iter().map(|e| e.manager).collect();
+    let names: Vec<String> = ManagedFields::of(&object).expect("owners").0.into_iter().map(|e| e.manager).collect();
     assert_eq!(names, ["b", "a", "c"]);
-    Managed::default().write(&mut object);
+    ManagedFields::default().write(&mut object);
     assert_eq!(object, json!({"metadata": {}}));
 }
 
@@ -416,7 +416,7 @@ fn appliers_come_first_then_the_older() {
 fn what_client_side_apply_said_and_is_still_so() {
     let last = config(json!({"a": "1", "b": "1", "c": "1"}));
     let live = config(json!({"a": "1", "b": "2", "d": "1"}));
-    let kept = unchanged(&last, &live, Kind::of("", "ConfigMap").node()).expect("fits");
+    let kept = unchanged_fields(&last, &live, Kind::of("", "ConfigMap").node()).expect("fits");
     let has = |name: &str| kept.has(&[Element::field("data"), Element::field(name)]);
     assert!(has("a") && !has("b") && !has("c") && !has("d"));
 }
@@ -443,8 +443,8 @@ fn an_empty_object_stays_for_its_owner() {
 #[test]
 fn what_is_owned_of_a_custom_resource() {
     let check = |schema: Value, value: Value, owned: Value| {
-        let node = crate::json_schema::below(&serde_json::from_value(schema).expect("a schema"));
-        let walk = Walk::over(&value, &node);
+        let node = crate::json_schema::subschema_node(&serde_json::from_value(schema).expect("a schema"));
+        let walk = FieldCollector::from_value(&value, &node);
         assert!(walk.errors.is_empty(), "{:?}", walk.errors);
         assert_eq!(walk.set, set(&owned), "{value}");
     };
@@ -476,7 +476,7 @@ fn what_is_owned_of_a_custom_resource() {
 fn one_zero_is_not_another() {
     let [old, new] = [json!(0), json!("")].map(|zero| json!({"free": {"a": {"b": zero}, "z": zero}}));
     let modified = Comparison::of(&old, &new, deployments().node()).modified.paths();
-    assert_eq!(modified.iter().map(|path| show(path)).collect::<Vec<_>>(), [".free.z", ".free.a.b"]);
+    assert_eq!(modified.iter().map(|path| format_path(path)).collect::<Vec<_>>(), [".free.z", ".free.a.b"]);
 }
 
 /// Returns an `Update` entry that owns `data.a` of a ConfigMap.
@@ -498,7 +498,7 @@ fn a_version_is_compared_once_for_all_its_managers() {
         asked.fetch_add(1, Ordering::Relaxed);
         None
     };
-    let managed = Managed(vec![updater("a", "v2"), updater("b", "v2")]);
+    let managed = ManagedFields(vec![updater("a", "v2"), updater("b", "v2")]);
     let request = Request { convert: &convert, ..world.request("c", "") };
     let left = update(&config(json!({"a": "1"})), &config(json!({"a": "2"})), managed, request);
     assert_eq!((left.0.len(), asked.load(Ordering::Relaxed)), (1, 1));
@@ -517,10 +517,10 @@ fn conflicts_do_not_repeat_long_texts() {
 #[test]
 fn no_manager_is_listed_twice() {
     let later = |manager: &str| Entry { time: Some("2026-01-01T00:00:00Z".to_owned()), ..updater(manager, "v1") };
-    let sent = Managed(vec![updater("a", "v1"), updater("a", "v2"), later("a")]);
+    let sent = ManagedFields(vec![updater("a", "v1"), updater("a", "v2"), later("a")]);
     assert_eq!(sent.distinct().0, [later("a"), updater("a", "v2")]);
-    let mut many = Managed((0..10).map(|at| updater(&format!("m{at}"), "v1")).collect());
+    let mut many = ManagedFields((0..10).map(|at| updater(&format!("m{at}"), "v1")).collect());
     many.0.push(later("ancient-changes"));
-    many.cap();
+    many.merge_oldest_updates();
     assert_eq!(many.0.iter().filter(|entry| entry.manager == "ancient-changes").count(), 1);
 }

@@ -6,9 +6,9 @@ use std::sync::Arc;
 
 use serde_json::Value;
 
-use super::path::{Element, show};
-use super::set::{Branch, FieldSet, Paths};
-use crate::node::{ListType, Merge, Node, Object, Shape};
+use super::path::{Element, format_path};
+use super::set::{Branch, FieldSet, SubtreeRef};
+use crate::node::{ListType, MergeSettings, Node, Object, Shape};
 
 /// Limits the errors, because each repeats its path, whose keys can be most of a request.
 const MAX_ERRORS: usize = 16;
@@ -18,7 +18,7 @@ const UNDECLARED: &str = "field not declared in schema";
 #[derive(Clone, Copy)]
 pub(super) struct Type<'a> {
     node: Option<&'a Node>,
-    merge: Option<&'a Merge>,
+    merge: Option<&'a MergeSettings>,
 }
 
 /// The structure of a value for ownership.
@@ -40,7 +40,7 @@ pub struct TypeError {
 
 impl fmt::Display for TypeError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}: {}", show(&self.path), self.why)
+        write!(f, "{}: {}", format_path(&self.path), self.why)
     }
 }
 
@@ -61,7 +61,7 @@ impl<'a> Type<'a> {
         match self.node.map(|node| &node.resolve().shape) {
             Some(Shape::Any) if is_raw() || is_atomic == Some(true) => Structure::Leaf,
             Some(Shape::Scalar(_)) => Structure::Leaf,
-            Some(Shape::List(items)) => self.list(items),
+            Some(Shape::List(items)) => self.list_structure(items),
             Some(Shape::Map(_) | Shape::Object(_)) if is_atomic == Some(true) => Structure::Leaf,
             Some(Shape::Map(values)) => Structure::Map(self.element(values)),
             Some(Shape::Object(object)) if object.atomic && is_atomic.is_none() => Structure::Leaf,
@@ -72,16 +72,16 @@ impl<'a> Type<'a> {
     }
 
     /// Finds atomic values that have owned paths inside them, which were recorded before the value became atomic.
-    pub(crate) fn find_atomic(self, owned: Paths<'_>, path: &mut Vec<Element>, found: &mut FieldSet) {
+    pub(crate) fn find_atomic(self, owned: SubtreeRef<'_>, path: &mut Vec<Element>, found: &mut FieldSet) {
         let is_declared = self.node.is_some_and(|node| !matches!(node.resolve().shape, Shape::Any | Shape::Scalar(_)));
-        if owned.ends() || !is_declared {
+        if owned.is_leaf() || !is_declared {
             return;
         }
         let structure = self.structure([None, None]);
         if matches!(structure, Structure::Leaf) {
             return found.insert(path);
         }
-        for (step, below) in owned.steps().filter(|(_, below)| !below.ends()) {
+        for (step, below) in owned.children().filter(|(_, below)| !below.is_leaf()) {
             let step = Element::canonical(step);
             let of = step.field_name().map_or_else(|| structure.items(), |name| structure.member_or_any(name));
             path.push(step);
@@ -94,12 +94,12 @@ impl<'a> Type<'a> {
         Self { node: Some(node), merge: self.merge.and_then(|merge| merge.elements.as_deref()) }
     }
 
-    fn list(self, items: &'a Node) -> Structure<'a> {
+    fn list_structure(self, items: &'a Node) -> Structure<'a> {
         match self.merge {
-            Some(Merge { list: Some(ListType::Map), list_keys, .. }) => {
+            Some(MergeSettings { list: Some(ListType::Map), list_keys, .. }) => {
                 Structure::Keyed(list_keys, self.element(items))
             }
-            Some(Merge { list: Some(ListType::Set), .. }) => Structure::Set,
+            Some(MergeSettings { list: Some(ListType::Set), .. }) => Structure::Set,
             _ => Structure::Leaf,
         }
     }
@@ -119,7 +119,7 @@ impl<'a> Structure<'a> {
     }
 
     /// Returns whether the member is always present, even if empty.
-    pub(crate) fn always_has(&self, name: &str) -> bool {
+    pub(crate) fn is_always_present(&self, name: &str) -> bool {
         matches!(self, Structure::Fields(object) if object.field(name).is_some_and(|field| field.always))
     }
 
@@ -136,13 +136,13 @@ impl<'a> Structure<'a> {
 
     pub fn item(&self, item: &Value) -> Result<Element, String> {
         match self {
-            Structure::Keyed(keys, of) => keyed(keys, *of, item),
-            _ => of_set(item),
+            Structure::Keyed(keys, of) => keyed_item_element(keys, *of, item),
+            _ => set_item_element(item),
         }
     }
 }
 
-fn keyed(keys: &[Arc<str>], of: Type<'_>, item: &Value) -> Result<Element, String> {
+fn keyed_item_element(keys: &[Arc<str>], of: Type<'_>, item: &Value) -> Result<Element, String> {
     let object = match item {
         Value::Object(object) => object,
         Value::Null => return Err("associative list with keys may not have a null element".to_owned()),
@@ -166,7 +166,7 @@ fn keyed(keys: &[Arc<str>], of: Type<'_>, item: &Value) -> Result<Element, Strin
     Ok(Element::key(pairs.into_iter()))
 }
 
-fn of_set(item: &Value) -> Result<Element, String> {
+fn set_item_element(item: &Value) -> Result<Element, String> {
     match item {
         Value::Object(_) => Err("associative list without keys has an element that's a map type".to_owned()),
         Value::Array(_) => Err("not supported: associative list with lists as elements".to_owned()),
@@ -176,14 +176,14 @@ fn of_set(item: &Value) -> Result<Element, String> {
 }
 
 /// Collects the paths that a value specifies, and its schema violations.
-pub(super) struct Walk {
+pub(super) struct FieldCollector {
     pub set: FieldSet,
     pub errors: Vec<TypeError>,
     path: Vec<Element>,
 }
 
-impl Walk {
-    pub fn over(value: &Value, node: &Node) -> Self {
+impl FieldCollector {
+    pub fn from_value(value: &Value, node: &Node) -> Self {
         let mut walk = Self { set: FieldSet::default(), errors: Vec::new(), path: Vec::new() };
         walk.set = walk.visit(value, Type::of(node)).below;
         walk
@@ -199,7 +199,7 @@ impl Walk {
                 for (name, member) in members {
                     self.path.push(Element::field(name));
                     let found = self.member(name, member, &structure);
-                    branch.below.put(self.path.pop().expect("pushed above"), found);
+                    branch.below.insert_subtree(self.path.pop().expect("pushed above"), found);
                 }
             }
             (Structure::Leaf, _) => {
@@ -247,7 +247,7 @@ impl Walk {
             self.path.push(element.clone());
             // Items with a duplicate key are owned only as a whole.
             let below = if single { self.visit(item, structure.items()).below } else { FieldSet::default() };
-            set.put(self.path.pop().expect("pushed above"), Branch { member: true, below });
+            set.insert_subtree(self.path.pop().expect("pushed above"), Branch { member: true, below });
         }
         set
     }

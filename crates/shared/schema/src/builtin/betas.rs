@@ -15,7 +15,7 @@ const BETAS: [(&str, &str, &[&str]); 3] = [
 ];
 
 /// A kind, the definition of its spec, and the fields of that which only the beta version has.
-const BETA_ONLY: (&str, &str, [&str; 2]) = (
+const BETA_ONLY_FIELDS: (&str, &str, [&str; 2]) = (
     "io.k8s.api.certificates.v1.PodCertificateRequest",
     "io.k8s.api.certificates.v1.PodCertificateRequestSpec",
     ["pkixPublicKey", "proofOfPossession"],
@@ -25,14 +25,14 @@ const BETA_ONLY: (&str, &str, [&str; 2]) = (
 pub(super) fn add(mut stable: Definitions) -> Definitions {
     let mut copies = Definitions::new();
     for definition in stable.values() {
-        copy(definition, &mut copies);
+        beta_copy(definition, &mut copies);
     }
     remove_beta_only_fields(&mut stable);
     stable.into_iter().chain(copies).collect()
 }
 
 fn remove_beta_only_fields(stable: &mut Definitions) {
-    let (kind, spec, removed) = BETA_ONLY;
+    let (kind, spec, removed) = BETA_ONLY_FIELDS;
     for name in [spec, kind] {
         let mut node = stable[name].node().clone();
         if let Shape::Object(object) = &mut node.shape {
@@ -47,7 +47,7 @@ fn remove_beta_only_fields(stable: &mut Definitions) {
 }
 
 /// Returns `None` for a definition without a beta version, which both versions share.
-fn copy(stable: &Definition, copies: &mut Definitions) -> Option<Arc<Definition>> {
+fn beta_copy(stable: &Definition, copies: &mut Definitions) -> Option<Arc<Definition>> {
     let (package, short_name) = stable.name.split_once(".v1.")?;
     let is_listed = |prefixes: &[&str]| prefixes.iter().any(|prefix| short_name.starts_with(prefix));
     let (_, version, _) = BETAS.iter().find(|(name, _, prefixes)| *name == package && is_listed(prefixes))?;
@@ -65,7 +65,7 @@ fn copy(stable: &Definition, copies: &mut Definitions) -> Option<Arc<Definition>
 fn redirect(node: &mut Node, copies: &mut Definitions) {
     match &mut node.shape {
         Shape::Ref(definition) => {
-            if let Some(beta) = copy(definition, copies) {
+            if let Some(beta) = beta_copy(definition, copies) {
                 *definition = beta;
             }
         }

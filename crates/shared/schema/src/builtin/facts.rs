@@ -5,36 +5,36 @@ use std::collections::{HashMap, HashSet};
 
 use serde_json::Value;
 
-use crate::node::{ListType, Merge, Strategy};
+use crate::node::{ListType, MergeSettings, Strategy};
 
 const TABLE: &str = include_str!("../../data/merge-facts.tsv");
-const ZEROS: &str = include_str!("../../data/zeros.txt");
-const PARTS: &str = include_str!("../../data/parts.txt");
+const SIGNIFICANT_ZEROS: &str = include_str!("../../data/zeros.txt");
+const ALWAYS_PRESENT_FIELDS: &str = include_str!("../../data/parts.txt");
 const ENUMS: &str = include_str!("../../data/enums.txt");
 const DEFAULTS: &str = include_str!("../../data/defaults.txt");
 
-pub(super) struct Facts {
+pub(super) struct SchemaTables {
     /// The fields whose zero value is significant, as pairs of definition and field name.
     zeros: HashSet<(&'static str, &'static str)>,
     parts: HashSet<(&'static str, &'static str)>,
     enums: HashMap<(&'static str, &'static str), Vec<&'static str>>,
     defaults: HashMap<(&'static str, &'static str), Value>,
-    definitions: HashMap<&'static str, HashMap<&'static str, Merge>>,
+    definitions: HashMap<&'static str, HashMap<&'static str, MergeSettings>>,
 }
 
-impl Facts {
+impl SchemaTables {
     pub fn read() -> Self {
-        let mut definitions: HashMap<_, HashMap<_, Merge>> = HashMap::new();
+        let mut definitions: HashMap<_, HashMap<_, MergeSettings>> = HashMap::new();
         for line in TABLE.lines().skip(1) {
             let columns: Vec<&'static str> = line.split('\t').collect();
             let [definition, field, fact, value] = columns[..] else {
                 panic!("the table of merge facts is built in and has four columns: {line:?}")
             };
-            record(definitions.entry(definition).or_default().entry(field).or_default(), fact, value);
+            set_merge_attribute(definitions.entry(definition).or_default().entry(field).or_default(), fact, value);
         }
         Self {
-            zeros: zeros().collect(),
-            parts: parts().collect(),
+            zeros: significant_zeros().collect(),
+            parts: always_present_fields().collect(),
             enums: enums().collect(),
             defaults: defaults().collect(),
             definitions,
@@ -45,12 +45,12 @@ impl Facts {
         self.zeros.contains(&(definition, field))
     }
 
-    pub fn is_always_there(&self, definition: &str, field: &str) -> bool {
+    pub fn is_always_present(&self, definition: &str, field: &str) -> bool {
         self.parts.contains(&(definition, field))
     }
 
     /// Returns the enum values of a field, or an empty list if it has none.
-    pub fn values(&self, definition: &str, field: &str) -> Vec<&'static str> {
+    pub fn enum_values(&self, definition: &str, field: &str) -> Vec<&'static str> {
         self.enums.get(&(definition, field)).cloned().unwrap_or_default()
     }
 
@@ -58,22 +58,22 @@ impl Facts {
         self.defaults.get(&(definition, field))
     }
 
-    pub fn field(&self, definition: &str, field: &str) -> Option<&Merge> {
+    pub fn merge_settings(&self, definition: &str, field: &str) -> Option<&MergeSettings> {
         self.definitions.get(definition)?.get(field)
     }
 
     /// Whether the whole definition is atomic.
     pub fn atomic(&self, definition: &str) -> bool {
-        self.field(definition, "").is_some_and(|merge| merge.map_atomic == Some(true))
+        self.merge_settings(definition, "").is_some_and(|merge| merge.map_atomic == Some(true))
     }
 }
 
-pub(super) fn zeros() -> impl Iterator<Item = (&'static str, &'static str)> {
-    fields(ZEROS)
+pub(super) fn significant_zeros() -> impl Iterator<Item = (&'static str, &'static str)> {
+    fields(SIGNIFICANT_ZEROS)
 }
 
-pub(super) fn parts() -> impl Iterator<Item = (&'static str, &'static str)> {
-    fields(PARTS)
+pub(super) fn always_present_fields() -> impl Iterator<Item = (&'static str, &'static str)> {
+    fields(ALWAYS_PRESENT_FIELDS)
 }
 
 fn fields(table: &'static str) -> impl Iterator<Item = (&'static str, &'static str)> {
@@ -100,7 +100,7 @@ pub(super) fn defaults() -> impl Iterator<Item = ((&'static str, &'static str), 
     })
 }
 
-fn record(merge: &mut Merge, fact: &str, value: &str) {
+fn set_merge_attribute(merge: &mut MergeSettings, fact: &str, value: &str) {
     match (fact, value) {
         ("list-type", "map") => merge.list = Some(ListType::Map),
         ("list-type", "set") => merge.list = Some(ListType::Set),

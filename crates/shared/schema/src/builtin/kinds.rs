@@ -24,13 +24,13 @@ fn kind<T: Resource + JsonSchema>() -> Root {
     Root { gvk: Some(gvk), schema: |generator| generator.subschema_for::<T>() }
 }
 
-fn part<T: JsonSchema>() -> Root {
+fn non_kind_root<T: JsonSchema>() -> Root {
     Root { gvk: None, schema: |generator| generator.subschema_for::<T>() }
 }
 
 /// `DeleteOptions` is accepted in every group. It is registered under the core group.
 fn delete_options() -> Root {
-    Root { gvk: Some(Gvk::new("", "v1", "DeleteOptions")), ..part::<meta::DeleteOptions>() }
+    Root { gvk: Some(Gvk::new("", "v1", "DeleteOptions")), ..non_kind_root::<meta::DeleteOptions>() }
 }
 
 macro_rules! roots {
@@ -53,13 +53,13 @@ pub(super) fn all() -> Vec<Root> {
         kind::<policy::Eviction>(),
         kind::<meta::Status>(),
         delete_options(),
-        part::<meta::APIGroupList>(),
-        part::<meta::APIResourceList>(),
-        part::<meta::APIVersions>(),
-        part::<k8s_openapi::apimachinery::pkg::version::Info>(),
-        part::<meta::LabelSelector>(),
-        part::<meta::ListMeta>(),
-        part::<meta::WatchEvent<RawExtension>>(),
+        non_kind_root::<meta::APIGroupList>(),
+        non_kind_root::<meta::APIResourceList>(),
+        non_kind_root::<meta::APIVersions>(),
+        non_kind_root::<k8s_openapi::apimachinery::pkg::version::Info>(),
+        non_kind_root::<meta::LabelSelector>(),
+        non_kind_root::<meta::ListMeta>(),
+        non_kind_root::<meta::WatchEvent<RawExtension>>(),
     ]);
     all
 }

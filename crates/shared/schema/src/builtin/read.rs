@@ -7,7 +7,7 @@ use schemars::generate::SchemaSettings;
 use serde_json::{Map, Value};
 
 use super::Schemas;
-use super::facts::Facts;
+use super::facts::SchemaTables;
 use super::kinds::{REF_PREFIX, Root};
 use crate::node::{Definition, Field, Gvk, Node, Object, Scalar, Shape};
 
@@ -25,14 +25,14 @@ pub(super) fn read(roots: Vec<Root>) -> Schemas {
         }
     }
     let bodies = super::removed::add(generator.take_definitions(false));
-    let mut texts = Texts::default();
+    let mut texts = StringInterner::default();
     let empty = |name: &String| {
         let gvks = gvks.remove(name).unwrap_or_default();
-        let name = texts.share(name);
+        let name = texts.intern(name);
         (name.clone(), Arc::new(Definition { name, gvks, node: OnceLock::new() }))
     };
     let definitions: BTreeMap<_, _> = bodies.keys().map(empty).collect();
-    let mut reader = Reader { definitions: &definitions, facts: Facts::read(), texts };
+    let mut reader = Reader { definitions: &definitions, facts: SchemaTables::read(), texts };
     for (name, body) in &bodies {
         let node = reader.definition(name, body);
         definitions[name.as_str()].node.set(node).expect("each definition is filled in once");
@@ -41,10 +41,10 @@ pub(super) fn read(roots: Vec<Root>) -> Schemas {
 }
 
 #[derive(Default)]
-struct Texts(HashSet<Arc<str>>);
+struct StringInterner(HashSet<Arc<str>>);
 
-impl Texts {
-    fn share(&mut self, text: &str) -> Arc<str> {
+impl StringInterner {
+    fn intern(&mut self, text: &str) -> Arc<str> {
         if let Some(found) = self.0.get(text) {
             return found.clone();
         }
@@ -56,8 +56,8 @@ impl Texts {
 
 struct Reader<'a> {
     definitions: &'a BTreeMap<Arc<str>, Arc<Definition>>,
-    facts: Facts,
-    texts: Texts,
+    facts: SchemaTables,
+    texts: StringInterner,
 }
 
 impl Reader<'_> {
@@ -72,7 +72,7 @@ impl Reader<'_> {
     }
 
     fn node(&mut self, owner: &str, schema: &Value) -> Node {
-        let description = schema.get("description").and_then(Value::as_str).map(|text| self.texts.share(text));
+        let description = schema.get("description").and_then(Value::as_str).map(|text| self.texts.intern(text));
         Node { shape: self.shape(owner, schema), description }
     }
 
@@ -111,14 +111,14 @@ impl Reader<'_> {
         for (name, property) in properties {
             let is_required = required.contains(&name.as_str());
             fields.push(Field {
-                name: self.texts.share(name),
+                name: self.texts.intern(name),
                 required: is_required && !(is_kind && name == "metadata"),
                 zero: self.facts.zero_is_significant(owner, name),
-                always: is_required || self.facts.is_always_there(owner, name),
-                values: self.facts.values(owner, name).into(),
+                always: is_required || self.facts.is_always_present(owner, name),
+                values: self.facts.enum_values(owner, name).into(),
                 default: self.facts.default(owner, name).cloned().map(Box::new),
                 node: self.node(owner, property),
-                merge: self.facts.field(owner, name).cloned().map(Box::new),
+                merge: self.facts.merge_settings(owner, name).cloned().map(Box::new),
             });
         }
         fields.sort_by(|a, b| a.name.cmp(&b.name));

@@ -78,7 +78,8 @@ fn every_zero_that_counts_is_of_an_optional_field() {
         let find = |name: &str| schemas.definition(name).and_then(|found| found.node().field(field));
         find(definition).or_else(|| find(&definition.replace(".v1.", ".v1beta1."))).is_some_and(|field| !field.required)
     };
-    let wrong: Vec<_> = facts::zeros().chain(facts::parts()).filter(|fact| !optional(fact)).collect();
+    let wrong: Vec<_> =
+        facts::significant_zeros().chain(facts::always_present_fields()).filter(|fact| !optional(fact)).collect();
     assert!(wrong.is_empty(), "{wrong:?}");
 }
 

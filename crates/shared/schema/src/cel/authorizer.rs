@@ -41,7 +41,7 @@ pub type Authorize = Arc<dyn Fn(&Check) -> Decision + Send + Sync>;
 
 /// The state of a check that is being built, which determines the methods that can follow.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Stage {
+pub(super) enum BuilderStage {
     Principal,
     Path,
     Group,
@@ -51,7 +51,7 @@ pub(super) enum Stage {
 #[derive(Clone)]
 pub(super) struct CheckBuilder {
     pub decide: Authorize,
-    pub stage: Stage,
+    pub stage: BuilderStage,
     pub check: Check,
 }
 
@@ -72,10 +72,10 @@ impl Eq for CheckBuilder {}
 impl Opaque for CheckBuilder {
     fn runtime_type_name(&self) -> &str {
         match self.stage {
-            Stage::Principal => "kubernetes.authorization.Authorizer",
-            Stage::Path => "kubernetes.authorization.PathCheck",
-            Stage::Group => "kubernetes.authorization.GroupCheck",
-            Stage::Resource => "kubernetes.authorization.ResourceCheck",
+            BuilderStage::Principal => "kubernetes.authorization.Authorizer",
+            BuilderStage::Path => "kubernetes.authorization.PathCheck",
+            BuilderStage::Group => "kubernetes.authorization.GroupCheck",
+            BuilderStage::Resource => "kubernetes.authorization.ResourceCheck",
         }
     }
 }
@@ -87,7 +87,13 @@ impl Opaque for Decision {
 }
 
 /// Registers a builder method that takes one string and is valid only in the stage `from`.
-fn step(context: &mut Context<'_>, name: &'static str, from: Stage, to: Stage, set: fn(&mut Check, String)) {
+fn step(
+    context: &mut Context<'_>,
+    name: &'static str,
+    from: BuilderStage,
+    to: BuilderStage,
+    set: fn(&mut Check, String),
+) {
     context.add_function(name, move |This(this): This<Value>, text: Arc<String>| -> ResolveResult {
         let mut builder = builder(&this).filter(|q| q.stage == from).ok_or(ExecutionError::NoSuchOverload)?.clone();
         if matches!(name, "path" | "resource") && text.trim().is_empty() {
@@ -122,7 +128,7 @@ fn decision(value: &Value) -> Result<&Decision, ExecutionError> {
 }
 
 pub(super) fn register(context: &mut Context<'_>) {
-    use Stage::{Group, Path, Principal, Resource};
+    use BuilderStage::{Group, Path, Principal, Resource};
     step(context, "path", Principal, Path, |check, text| check.path = text);
     step(context, "group", Principal, Group, |check, text| check.group = text);
     step(context, "resource", Group, Resource, |check, text| check.resource = text);

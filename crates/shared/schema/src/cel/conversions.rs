@@ -14,20 +14,20 @@ pub(super) fn call(name: &str, operands: &[Value]) -> Option<ResolveResult> {
         ("int", [Value::Duration(length)]) => {
             length.num_nanoseconds().map(Value::Int).ok_or_else(|| eval_error("integer overflow"))
         }
-        ("int", [Value::Float(number)]) if exceeds(*number, 63) => Err(eval_error("integer overflow")),
-        ("uint", [Value::Float(number)]) if exceeds(*number, 64) => Err(eval_error("unsigned integer overflow")),
+        ("int", [Value::Float(number)]) if overflows_bits(*number, 63) => Err(eval_error("integer overflow")),
+        ("uint", [Value::Float(number)]) if overflows_bits(*number, 64) => Err(eval_error("unsigned integer overflow")),
         ("bytes", [bytes @ Value::Bytes(_)]) => Ok(bytes.clone()),
         ("string", [Value::Bytes(bytes)]) if std::str::from_utf8(bytes).is_err() => {
             Err(eval_error("invalid UTF-8 in bytes, cannot convert to string"))
         }
-        ("int", [Value::String(text)]) => text.parse().map(Value::Int).map_err(|_| unconvertible(name)),
-        ("uint", [Value::String(text)]) => text.parse().map(Value::UInt).map_err(|_| unconvertible(name)),
-        ("double", [Value::String(text)]) => text.parse().map(Value::Float).map_err(|_| unconvertible(name)),
+        ("int", [Value::String(text)]) => text.parse().map(Value::Int).map_err(|_| conversion_error(name)),
+        ("uint", [Value::String(text)]) => text.parse().map(Value::UInt).map_err(|_| conversion_error(name)),
+        ("double", [Value::String(text)]) => text.parse().map(Value::Float).map_err(|_| conversion_error(name)),
         ("timestamp", [Value::String(text)]) if text.contains(['t', 'z', ' ']) || text.get(17..19) == Some("60") => {
-            Err(unconvertible(TIMESTAMP))
+            Err(conversion_error(TIMESTAMP))
         }
         ("timestamp", [text @ Value::String(_)]) => {
-            call_builtin(name, text.clone()).map_err(|_| unconvertible(TIMESTAMP))
+            call_builtin(name, text.clone()).map_err(|_| conversion_error(TIMESTAMP))
         }
         ("isCIDR", [Value::String(text)]) if !is_plain_cidr(text) => Ok(Value::Bool(false)),
         ("cidr", [Value::String(text)]) | ("containsCIDR", [_, Value::String(text)]) if !is_plain_cidr(text) => {
@@ -39,11 +39,11 @@ pub(super) fn call(name: &str, operands: &[Value]) -> Option<ResolveResult> {
     })
 }
 
-pub(super) fn unconvertible(to: &str) -> ExecutionError {
+pub(super) fn conversion_error(to: &str) -> ExecutionError {
     eval_error(format!("type conversion error from 'string' to '{to}'"))
 }
 
-fn exceeds(number: f64, bits: i32) -> bool {
+fn overflows_bits(number: f64, bits: i32) -> bool {
     number.is_nan() || number.abs() >= 2_f64.powi(bits)
 }
 
@@ -55,26 +55,26 @@ fn is_plain_cidr(text: &str) -> bool {
 
 fn version(operands: &[Value]) -> Option<ResolveResult> {
     match operands {
-        [Value::String(text)] | [Value::String(text), Value::Bool(false)] => Some(without_build(text)),
-        [Value::String(text), Value::Bool(true)] => Some(without_build(&normalized(text))),
+        [Value::String(text)] | [Value::String(text), Value::Bool(false)] => Some(parse_semver(text)),
+        [Value::String(text), Value::Bool(true)] => Some(parse_semver(&normalize_semver(text))),
         _ => None,
     }
 }
 
 /// Parses a version. Build metadata after `+` must be valid, but is ignored in comparisons.
-fn without_build(text: &str) -> ResolveResult {
+fn parse_semver(text: &str) -> ResolveResult {
     let whole = call_builtin("semver", text.into())?;
     text.split_once('+').map_or(Ok(whole), |(bare, _)| call_builtin("semver", bare.into()))
 }
 
 /// Normalizes a version, so that `v01.2` becomes `1.2.0`.
-fn normalized(text: &str) -> String {
-    let mut parts: Vec<&str> = text.strip_prefix('v').unwrap_or(text).splitn(3, '.').map(unpadded).collect();
+fn normalize_semver(text: &str) -> String {
+    let mut parts: Vec<&str> = text.strip_prefix('v').unwrap_or(text).splitn(3, '.').map(strip_leading_zeros).collect();
     parts.resize(3, "0");
     parts.join(".")
 }
 
-fn unpadded(mut part: &str) -> &str {
+fn strip_leading_zeros(mut part: &str) -> &str {
     while matches!(part.as_bytes(), [b'0', b'0'..=b'9', ..]) {
         part = &part[1..];
     }

@@ -13,9 +13,9 @@ use super::macros::SORTED;
 use super::values::as_optional;
 
 /// The cost of building a list that is not constant.
-pub(super) const LIST: usize = 10;
+pub(super) const LIST_COST: usize = 10;
 /// The cost of building a map that is not constant.
-pub(super) const MAP: usize = 30;
+pub(super) const MAP_COST: usize = 30;
 /// The cost of an authorization check. An expression's cost limit allows two.
 const AUTHORIZATION_CHECK: usize = 350_000;
 
@@ -27,7 +27,7 @@ pub(super) fn is_conversion(name: &str) -> bool {
 /// Returns the cost of a call, without that of its operands. A method's receiver is the first operand.
 ///
 /// `is_typed` is false if operands can be `dyn`. Upstream then charges 1 for an overloaded function.
-pub(super) fn of_call(
+pub(super) fn call_cost(
     name: &str,
     is_method: bool,
     is_typed: bool,
@@ -57,10 +57,10 @@ pub(super) fn of_call(
         ("isSorted" | "sum" | "min" | "max" | "indexOf" | "lastIndexOf", [of, ..]) => traversal(of),
         ("sets.contains" | "sets.intersects", [a, b]) => 1 + size(a) * size(b),
         ("sets.equivalent", [a, b]) => 1 + 2 * size(a) * size(b),
-        ("slice" | "reverse" | "lists.range", _) => 1 + LIST + size(result),
-        ("flatten", [list]) => 1 + LIST + size(list),
-        ("distinct", [Value::List(items)]) => pairwise(items),
-        ("sort" | SORTED, [.., Value::List(keys)]) if is_typed => pairwise(keys),
+        ("slice" | "reverse" | "lists.range", _) => 1 + LIST_COST + size(result),
+        ("flatten", [list]) => 1 + LIST_COST + size(list),
+        ("distinct", [Value::List(items)]) => pairwise_compare_cost(items),
+        ("sort" | SORTED, [.., Value::List(keys)]) if is_typed => pairwise_compare_cost(keys),
         // The helper functions of our macro expansions cost nothing.
         _ if name.starts_with('@') && name != op::IN => 0,
         _ => 1,
@@ -71,10 +71,10 @@ fn scan(size: usize) -> usize {
     size.div_ceil(10)
 }
 
-fn pairwise(items: &[Value]) -> usize {
+fn pairwise_compare_cost(items: &[Value]) -> usize {
     let pairs = items.len() * items.len();
     let text = if matches!(items.first(), Some(Value::String(_) | Value::Bytes(_))) { pairs / 10 } else { 0 };
-    1 + LIST + 2 * pairs + text
+    1 + LIST_COST + 2 * pairs + text
 }
 
 fn size(value: &Value) -> usize {
@@ -82,7 +82,7 @@ fn size(value: &Value) -> usize {
 }
 
 fn size_up_to(value: &Value, limit: usize) -> usize {
-    match unwrapped(value) {
+    match unwrap_optional(value) {
         Value::String(text) if text.len() <= limit => text.chars().count(),
         Value::String(text) => text.chars().take(limit).count(),
         other => length(other).min(limit),
@@ -91,7 +91,7 @@ fn size_up_to(value: &Value, limit: usize) -> usize {
 
 /// Reads no more of a long string than the other value's length.
 fn smaller_size(a: &Value, b: &Value) -> usize {
-    size_up_to(a, size_up_to(b, length(unwrapped(a))))
+    size_up_to(a, size_up_to(b, length(unwrap_optional(a))))
 }
 
 fn length(value: &Value) -> usize {
@@ -104,7 +104,7 @@ fn length(value: &Value) -> usize {
     }
 }
 
-fn unwrapped(value: &Value) -> &Value {
+fn unwrap_optional(value: &Value) -> &Value {
     as_optional(value).and_then(|optional| optional.value()).unwrap_or(value)
 }
 

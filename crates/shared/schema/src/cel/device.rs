@@ -12,8 +12,8 @@ use serde_json::{Value, json};
 use super::estimate;
 use super::types::QUANTITY;
 use super::{
-    Budget, CheckError, CompileError, EvaluationError, Expression, Models, ResultType, Scope, Variables, calls,
-    quantity, source,
+    Budget, CheckError, CompileError, EvaluationError, Expression, ResultType, Scope, TypeEnvironment, Variables,
+    calls, quantity, source,
 };
 
 const MAX_COST: u64 = 1_000_000;
@@ -32,21 +32,21 @@ static DEVICE: LazyLock<JSONSchemaProps> = LazyLock::new(|| {
 });
 
 /// Type-checks a selector, and returns whether its estimated cost is within the limit.
-pub fn admit(text: &str) -> Result<bool, CheckError> {
-    let mut models = Models::default();
-    models.name_by_schema("device", &DEVICE);
-    models.admit(text, Scope { device: true, ..Scope::default() }, ResultType::Bool)?;
+pub fn is_within_cost_limit(text: &str) -> Result<bool, CheckError> {
+    let mut models = TypeEnvironment::default();
+    models.declare_with_schema("device", &DEVICE);
+    models.validate_expression(text, Scope { device: true, ..Scope::default() }, ResultType::Bool)?;
     Ok(source::parse(text).is_ok_and(|tree| estimate::cost(&tree, "device", &DEVICE) <= MAX_COST))
 }
 
 /// A device as selectors see it.
 #[derive(Clone, Debug)]
-pub struct Subject {
+pub struct DeviceBindings {
     device: Cel,
     by_domain: Vec<Map>,
 }
 
-impl Subject {
+impl DeviceBindings {
     pub fn new(driver: &str, device: &Device) -> Self {
         let attributes = device.attributes.iter().flatten().map(|(name, value)| (name, attribute(value)));
         let capacity = device.capacity.iter().flatten();
@@ -66,7 +66,7 @@ impl Subject {
     pub fn is_selected_by(&self, selector: &Expression, spent: &mut usize) -> Result<bool, EvaluationError> {
         let mut variables = Variables { lenient: self.by_domain.clone(), ..Variables::default() };
         variables.bind_value("device", self.device.clone());
-        let holds = selector.holds(&variables);
+        let holds = selector.evaluate_bool(&variables);
         *spent += variables.spent.get();
         holds
     }
@@ -77,7 +77,7 @@ pub fn compile(text: &str) -> Result<Expression, CompileError> {
 }
 
 fn attribute(of: &DeviceAttribute) -> Cel {
-    let version = |text: &str| calls::call("semver", false, &[text.into()], &mut Budget::after(0, 0)).ok();
+    let version = |text: &str| calls::call("semver", false, &[text.into()], &mut Budget::remaining_after(0, 0)).ok();
     let plain = || of.bool.map(Cel::Bool).or(of.int.map(Cel::Int)).or(of.string.as_deref().map(Cel::from));
     of.version.as_deref().and_then(version).or_else(plain).unwrap_or(Cel::Null)
 }
@@ -110,19 +110,19 @@ mod tests {
             "device.attributes['a'].on",
             "device.attributes.all(a, device.attributes[a].exists(b, b == 'c'))",
         ] {
-            assert_eq!(admit(text), Ok(true), "{text}");
+            assert_eq!(is_within_cost_limit(text), Ok(true), "{text}");
         }
         for text in ["device.driver", "device.driver == 1", "device.capacity['a'].b > 1", "device.name == 'a'"] {
-            assert!(admit(text).is_err(), "{text}");
+            assert!(is_within_cost_limit(text).is_err(), "{text}");
         }
-        assert_eq!(admit(&("device.attributes.all(a, ".repeat(5) + "true)))))")), Ok(false));
+        assert_eq!(is_within_cost_limit(&("device.attributes.all(a, ".repeat(5) + "true)))))")), Ok(false));
     }
 
     #[test]
     fn what_a_selector_sees() {
         let attributes = json!({"model": {"string": "x"}, "b.io/v": {"version": "1.2.0"}, "numa": {"int": 1}});
         let device = json!({"name": "d", "attributes": attributes, "capacity": {"memory": {"value": "8Gi"}}});
-        let subject = Subject::new("a.io", &serde_json::from_value(device).expect("a device"));
+        let subject = DeviceBindings::new("a.io", &serde_json::from_value(device).expect("a device"));
         let check = |text: &str, expected: Result<bool, &str>| {
             let answer = subject.is_selected_by(&compile(text).expect("a selector"), &mut 0);
             assert_eq!(answer.as_ref().copied().map_err(EvaluationError::cause), expected, "{text}");

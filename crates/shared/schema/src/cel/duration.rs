@@ -20,7 +20,7 @@ const UNITS: [(&[&str], &[&str], &str, i64); 8] = [
 ];
 
 /// Parses the OpenAPI `duration` format, which also accepts `1d` and `5 minutes`, and ignores surrounding text.
-pub(crate) fn lenient(text: &str) -> Option<i64> {
+pub(crate) fn parse_openapi_duration(text: &str) -> Option<i64> {
     let length = |(number, rest): (&str, &str)| {
         let word = rest.trim_start().split(|c: char| !c.is_alphabetic()).next()?.to_lowercase();
         let among = |names: &[&str]| names.contains(&word.as_str());
@@ -28,7 +28,9 @@ pub(crate) fn lenient(text: &str) -> Option<i64> {
             UNITS.iter().find(|(go, more, stem, _)| among(go) || among(more) || word.starts_with(stem))?;
         Some(number.parse::<i64>().ok()?.saturating_mul(*length))
     };
-    strict(text).or_else(|| terms(text, |c| c.is_ascii_digit()).filter_map(length).reduce(i64::saturating_add))
+    strict(text).or_else(|| {
+        split_number_unit_pairs(text, |c| c.is_ascii_digit()).filter_map(length).reduce(i64::saturating_add)
+    })
 }
 
 pub(crate) fn value(nanoseconds: i64) -> ResolveResult {
@@ -38,7 +40,7 @@ pub(crate) fn value(nanoseconds: i64) -> ResolveResult {
 }
 
 /// Splits text into pairs of a number and the text up to the next number.
-fn terms(mut rest: &str, in_number: fn(char) -> bool) -> impl Iterator<Item = (&str, &str)> {
+fn split_number_unit_pairs(mut rest: &str, in_number: fn(char) -> bool) -> impl Iterator<Item = (&str, &str)> {
     std::iter::from_fn(move || {
         let (number, after) = rest.split_at(rest.find(|c| !in_number(c)).unwrap_or(rest.len()));
         let (unit, after) = after.split_at(after.find(in_number).unwrap_or(after.len()));

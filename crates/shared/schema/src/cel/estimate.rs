@@ -41,23 +41,23 @@ pub(crate) struct Estimate {
 /// Estimates a rule whose `self` has this schema. `root` is set if that is the schema of a whole resource.
 pub(crate) fn estimate_rule(expression: &IdedExpr, schema: &JSONSchemaProps, root: bool) -> Estimate {
     let names = [("self", Type::Of(schema)), ("oldSelf", Type::Of(schema))];
-    let mut walk = Walk { names: names.map(|(name, of)| (name.to_owned(), of)).into(), root, error: None };
+    let mut walk = CostEstimator { names: names.map(|(name, of)| (name.to_owned(), of)).into(), root, error: None };
     let (_, cost) = walk.visit(expression);
     Estimate { cost, error: walk.error }
 }
 
 /// Estimates the cost of an expression in which the variable `name` has this schema.
 pub(crate) fn cost(expression: &IdedExpr, name: &str, schema: &JSONSchemaProps) -> u64 {
-    Walk { names: [(name.to_owned(), Type::Of(schema))].into(), root: false, error: None }.visit(expression).1
+    CostEstimator { names: [(name.to_owned(), Type::Of(schema))].into(), root: false, error: None }.visit(expression).1
 }
 
-struct Walk<'a> {
+struct CostEstimator<'a> {
     names: BTreeMap<String, Type<'a>>,
     root: bool,
     error: Option<String>,
 }
 
-impl<'a> Walk<'a> {
+impl<'a> CostEstimator<'a> {
     fn reject(&mut self, why: String) -> Type<'a> {
         self.error.get_or_insert(why);
         Type::Unknown
@@ -118,7 +118,7 @@ impl<'a> Walk<'a> {
         if let Ok(Some(expanded)) = macros::expand(call) {
             return self.visit(&expanded);
         }
-        let qualified = qualified(call);
+        let qualified = qualified_name(call);
         let operands = call.target.as_deref().filter(|_| qualified.is_none()).into_iter().chain(&call.args);
         let (of, costs): (Vec<Type<'a>>, Vec<u64>) = operands.map(|operand| self.visit(operand)).unzip();
         let name = qualified.as_deref().unwrap_or(call.func_name.as_str());
@@ -160,7 +160,7 @@ fn member<'a>(schema: &'a JSONSchemaProps, name: &str, resource: bool) -> Option
     if resource && matches!(name, "apiVersion" | "kind") {
         return Some(Type::Unknown);
     }
-    if resource && name == "metadata" && !declares_meta(schema) {
+    if resource && name == "metadata" && !declares_standard_fields(schema) {
         return Some(Type::Metadata);
     }
     let plain = unescaped(name);
@@ -177,7 +177,7 @@ fn member<'a>(schema: &'a JSONSchemaProps, name: &str, resource: bool) -> Option
 
 /// Returns whether the schema declares all standard fields that rules can see. Rules then use its own `metadata`
 /// schema.
-fn declares_meta(resource: &JSONSchemaProps) -> bool {
+fn declares_standard_fields(resource: &JSONSchemaProps) -> bool {
     let has = |of: &JSONSchemaProps, names: [&str; 2]| {
         of.properties.as_ref().is_some_and(|fields| names.iter().all(|name| fields.contains_key(*name)))
     };
@@ -186,7 +186,7 @@ fn declares_meta(resource: &JSONSchemaProps) -> bool {
 }
 
 /// Returns the full name of a namespaced function such as `sets.contains`, whose prefix is not an operand.
-fn qualified(call: &CallExpr) -> Option<String> {
+fn qualified_name(call: &CallExpr) -> Option<String> {
     let Expr::Ident(namespace) = &call.target.as_ref()?.expr else { return None };
     Some(format!("{namespace}.{}", call.func_name)).filter(|name| is_declared(name))
 }
@@ -196,15 +196,15 @@ fn call_cost(name: &str, of: &[Type<'_>], step: u64) -> u64 {
     match (name, of) {
         ("_&&_" | "_||_", _) => 0,
         ("_<_" | "_<=_" | "_>_" | "_>=_" | "_+_", &[a, _]) if is_a(a, "integer") || is_a(a, "number") => step,
-        ("_==_" | "_!=_" | "_<_" | "_<=_" | "_>_" | "_>=_", &[a, b]) => read(a).min(read(b)),
+        ("_==_" | "_!=_" | "_<_" | "_<=_" | "_>_" | "_>=_", &[a, b]) => read_cost(a).min(read_cost(b)),
         ("_+_", &[a, b]) if is_a(a, "array") || is_a(b, "array") => step,
-        ("_+_" | "join", _) => read(result_type(name, of)),
+        ("_+_" | "join", _) => read_cost(result_type(name, of)),
         ("@in", &[_, map]) if is_a(map, "object") => step,
         ("@in", &[_, list]) => size(list),
-        ("indexOf" | "lastIndexOf", &[text, ..]) if is_a(text, "string") => read(text),
+        ("indexOf" | "lastIndexOf", &[text, ..]) if is_a(text, "string") => read_cost(text),
         ("indexOf" | "lastIndexOf" | "isSorted" | "min" | "max" | "sum", &[list, ..]) => {
             let item = items(list);
-            size(list).saturating_mul(if is_a(item, "string") { read(item) + 1 } else { 1 })
+            size(list).saturating_mul(if is_a(item, "string") { read_cost(item) + 1 } else { 1 })
         }
         ("sets.contains" | "sets.intersects", &[a, b]) => size(a).saturating_mul(size(b)).saturating_add(1),
         ("sets.equivalent", &[a, b]) => size(a).saturating_mul(size(b)).saturating_mul(2).saturating_add(1),
@@ -216,22 +216,22 @@ fn call_cost(name: &str, of: &[Type<'_>], step: u64) -> u64 {
 /// conversions.
 fn scan_cost(name: &str, of: &[Type<'_>]) -> Option<u64> {
     Some(match (name, of) {
-        ("startsWith" | "endsWith", &[_, part]) => read(part),
-        ("contains", &[text, part]) => read(text).saturating_mul(read(part)),
+        ("startsWith" | "endsWith", &[_, part]) => read_cost(part),
+        ("contains", &[text, part]) => read_cost(text).saturating_mul(read_cost(part)),
         ("matches" | "find" | "findAll", &[text, pattern, ..]) => {
             (size(text) / 10 + 1).saturating_mul(size(pattern).div_ceil(4))
         }
         ("lowerAscii" | "upperAscii" | "trim" | "substring" | "format" | "strings.quote" | "url", &[text, ..])
         | ("ip" | "isIP" | "cidr" | "isCIDR" | "quantity" | "isQuantity" | "semver" | "isSemver", &[text, ..]) => {
-            read(text)
+            read_cost(text)
         }
-        ("bytes", &[text]) if !is_bytes(text) => read(text),
-        ("string", &[bytes]) if is_bytes(bytes) => read(bytes),
+        ("bytes", &[text]) if !is_bytes(text) => read_cost(text),
+        ("string", &[bytes]) if is_bytes(bytes) => read_cost(bytes),
         ("replace" | "split" | "ip.isCanonical", &[text, ..]) => size(text).div_ceil(5),
         // Both compare two addresses, and `containsCIDR` applies a mask first.
-        ("containsIP", &[_, text]) => read(text) + 4,
-        ("containsCIDR", &[_, text]) => read(text) + 7,
-        ("validate", &[_, text]) => read(text).saturating_mul(FORMAT_COST),
+        ("containsIP", &[_, text]) => read_cost(text) + 4,
+        ("containsCIDR", &[_, text]) => read_cost(text) + 7,
+        ("validate", &[_, text]) => read_cost(text).saturating_mul(FORMAT_COST),
         _ => return None,
     })
 }
@@ -255,7 +255,7 @@ fn result_type<'a>(name: &str, of: &[Type<'a>]) -> Type<'a> {
     }
 }
 
-fn read(of: Type<'_>) -> u64 {
+fn read_cost(of: Type<'_>) -> u64 {
     size(of).div_ceil(10)
 }
 

@@ -14,21 +14,21 @@ use kube_cel::cel::common::ast::{
 use kube_cel::cel::objects::Key;
 use kube_cel::cel::{ResolveResult, Value};
 
-use super::budget::{Budget, BudgetResult, STEP};
+use super::budget::{Budget, BudgetResult, WORK_PER_STEP};
 use super::lazy::Visible;
 use super::macros::{RESULT, TARGET};
 use super::operators::{self, Operators};
-use super::values::{as_optional, present};
+use super::values::{as_optional, optional_content};
 use super::{Expression, VARIABLES, Variables, calls, cost, standard};
 
 pub(super) fn evaluate(of: &Expression, visible: Visible, with: &Variables, budget: &mut Budget) -> ResolveResult {
-    let outcome = Walk { of, visible, with, budget, bound: Vec::new(), is_root_free: false }.value(&of.tree);
+    let outcome = Evaluator { of, visible, with, budget, bound: Vec::new(), is_root_free: false }.value(&of.tree);
     // The result is charged by size, because the caller may store or serialize it.
     budget.spend_by_size(outcome.as_ref().unwrap_or(&Value::Null))?;
     outcome
 }
 
-struct Walk<'a> {
+struct Evaluator<'a> {
     of: &'a Expression,
     visible: Visible,
     with: &'a Variables,
@@ -52,13 +52,13 @@ fn is_path(node: &IdedExpr) -> bool {
     }
 }
 
-fn is_generated(node: &IdedExpr) -> bool {
+fn is_from_macro(node: &IdedExpr) -> bool {
     node.id == 0
 }
 
-impl<'a> Walk<'a> {
+impl<'a> Evaluator<'a> {
     fn value(&mut self, node: &'a IdedExpr) -> ResolveResult {
-        self.budget.spend(1, STEP)?;
+        self.budget.spend_work(1, WORK_PER_STEP)?;
         match &node.expr {
             Expr::Literal(literal) => {
                 let value = match literal {
@@ -67,55 +67,55 @@ impl<'a> Walk<'a> {
                     LiteralValue::String(text) => Value::from(&**text),
                     _ => Value::try_from(literal.to_val().as_ref())?,
                 };
-                self.budget.spend(operators::bytes(&value), 1).map(|()| value)
+                self.budget.spend_work(operators::string_len(&value), 1).map(|()| value)
             }
-            Expr::Ident(name) => self.named(name),
+            Expr::Ident(name) => self.lookup_identifier(name),
             Expr::Select(select) => self.select(select),
-            Expr::Call(call) if is_lookup(call) => self.lookup(call, is_generated(node)),
+            Expr::Call(call) if is_lookup(call) => self.lookup(call, is_from_macro(node)),
             Expr::Call(call) => self.call(call),
             Expr::Comprehension(comprehension) => self.comprehension(comprehension),
-            Expr::List(list) => self.list(list, is_generated(node)).and_then(|made| self.charge_collection(made, 2)),
-            Expr::Map(map) => self.map(map, is_generated(node)).and_then(|made| self.charge_collection(made, 6)),
+            Expr::List(list) => self.list(list, is_from_macro(node)).and_then(|made| self.charge_collection(made, 2)),
+            Expr::Map(map) => self.map(map, is_from_macro(node)).and_then(|made| self.charge_collection(made, 6)),
             Expr::Struct(_) | Expr::Unspecified => Err(NoSuchOverload),
         }
     }
 
-    fn charge_root(&mut self, is_free: bool) -> BudgetResult {
+    fn charge_path_root(&mut self, is_free: bool) -> BudgetResult {
         let is_free = std::mem::take(&mut self.is_root_free) || is_free;
         self.budget.charge(usize::from(!is_free))
     }
 
     /// Evaluates the operand of a field selection or an index.
-    fn container(&mut self, node: &'a IdedExpr) -> ResolveResult {
+    fn evaluate_container(&mut self, node: &'a IdedExpr) -> ResolveResult {
         if !is_path(node) {
-            self.charge_root(matches!(&node.expr, Expr::Call(call) if call.func_name == CONDITIONAL))?;
+            self.charge_path_root(matches!(&node.expr, Expr::Call(call) if call.func_name == CONDITIONAL))?;
         }
         self.value(node)
     }
 
     /// Evaluates an index or a branch of a conditional, where upstream does not charge for the root of a path.
-    fn embedded(&mut self, node: &'a IdedExpr) -> ResolveResult {
+    fn evaluate_without_root_cost(&mut self, node: &'a IdedExpr) -> ResolveResult {
         self.is_root_free = is_path(node);
         self.value(node)
     }
 
     fn select(&mut self, select: &'a SelectExpr) -> ResolveResult {
-        self.budget.spend(select.field.len(), 1)?;
+        self.budget.spend_work(select.field.len(), 1)?;
         self.is_root_free |= select.test;
-        let of = self.container(&select.operand)?;
+        let of = self.evaluate_container(&select.operand)?;
         let outcome = Operators { with: self.with, budget: self.budget }.select(&of, &select.field, select.test);
         self.charge_lookup(&outcome)?;
-        self.or_empty(&of, outcome)
+        self.default_to_empty_map(&of, outcome)
     }
 
     fn lookup(&mut self, call: &'a CallExpr, is_free: bool) -> ResolveResult {
         let [of, key] = &call.args[..] else { return Err(NoSuchOverload) };
-        let operands = [self.container(of)?, self.embedded(key)?];
+        let operands = [self.evaluate_container(of)?, self.evaluate_without_root_cost(key)?];
         let outcome = Operators { with: self.with, budget: self.budget }.apply(&call.func_name, &operands);
         if !is_free {
             self.charge_lookup(&outcome)?;
         }
-        self.or_empty(&operands[0], outcome)
+        self.default_to_empty_map(&operands[0], outcome)
     }
 
     /// An optional lookup that finds nothing is free.
@@ -129,7 +129,7 @@ impl<'a> Walk<'a> {
         self.budget.charge(if is_free || self.budget.cost() == cost_before { 0 } else { cost })
     }
 
-    fn or_empty(&self, of: &Value, found: ResolveResult) -> ResolveResult {
+    fn default_to_empty_map(&self, of: &Value, found: ResolveResult) -> ResolveResult {
         match (of, &found) {
             (Value::Map(of), Err(ExecutionError::NoSuchKey(_)))
                 if self.with.lenient.iter().any(|map| Arc::ptr_eq(&map.map, &of.map)) =>
@@ -145,7 +145,7 @@ impl<'a> Walk<'a> {
         if self.of.may_nest_deeply {
             self.budget.spend_by_size(&value)?;
         }
-        self.budget.spend(steps, STEP).map(|()| value)
+        self.budget.spend_work(steps, WORK_PER_STEP).map(|()| value)
     }
 
     fn boolean(&mut self, node: &'a IdedExpr) -> Result<bool, ExecutionError> {
@@ -155,8 +155,8 @@ impl<'a> Walk<'a> {
         }
     }
 
-    fn named(&mut self, name: &str) -> ResolveResult {
-        self.charge_root(name == TARGET || standard::is_type(name))?;
+    fn lookup_identifier(&mut self, name: &str) -> ResolveResult {
+        self.charge_path_root(name == TARGET || standard::is_type(name))?;
         let Some((_, bound)) = self.bound.iter().rfind(|(bound, _)| *bound == name) else {
             if name == VARIABLES {
                 return Ok(Value::Opaque(Arc::new(self.visible)));
@@ -166,7 +166,7 @@ impl<'a> Walk<'a> {
             return outside.ok_or_else(|| ExecutionError::undeclared_reference(name));
         };
         if let Err(ExecutionError::FunctionError { message, .. }) = bound {
-            self.budget.spend(message.len(), 1)?;
+            self.budget.spend_work(message.len(), 1)?;
         }
         bound.clone()
     }
@@ -181,17 +181,17 @@ impl<'a> Walk<'a> {
             }
             (CONDITIONAL, _, [condition, a, b]) => {
                 let chosen = if self.boolean(condition)? { a } else { b };
-                self.embedded(chosen)
+                self.evaluate_without_root_cost(chosen)
             }
             (name @ ("or" | "orValue"), Some(optional), [other]) => {
                 let optional = self.value(optional)?;
-                match present(&optional)? {
+                match optional_content(&optional)? {
                     Some(value) => Ok(if name == "or" { optional } else { value }),
                     None => self.value(other),
                 }
             }
             (ADD, _, [a, b]) => match (&a.expr, &b.expr) {
-                (Expr::Ident(name), Expr::List(more)) if name == RESULT => self.collect(more, is_generated(b)),
+                (Expr::Ident(name), Expr::List(more)) if name == RESULT => self.collect(more, is_from_macro(b)),
                 _ => self.eager_call(call),
             },
             _ => self.eager_call(call),
@@ -217,7 +217,7 @@ impl<'a> Walk<'a> {
         };
         // Upstream precomputes conversions of constants, and turns a constant list after `in` into a set.
         if !(is_last_constant && (name == IN || cost::is_conversion(name))) {
-            self.budget.charge(cost::of_call(name, is_method, self.of.is_typed, operands, outcome.as_ref().ok()))?;
+            self.budget.charge(cost::call_cost(name, is_method, self.of.is_typed, operands, outcome.as_ref().ok()))?;
         }
         outcome
     }
@@ -263,7 +263,7 @@ impl<'a> Walk<'a> {
     /// Evaluates an item of a list or map literal. `[?a]` has no item if `a` is empty.
     fn item(&mut self, node: &'a IdedExpr, optional: bool) -> Result<Option<Value>, ExecutionError> {
         let value = self.value(node)?;
-        if optional { present(&value) } else { Ok(Some(value)) }
+        if optional { optional_content(&value) } else { Ok(Some(value)) }
     }
 
     fn list(&mut self, list: &'a ListExpr, is_free: bool) -> ResolveResult {
@@ -272,7 +272,7 @@ impl<'a> Walk<'a> {
         for (at, element) in list.elements.iter().enumerate() {
             items.extend(self.item(element, list.optional_indices.binary_search(&at).is_ok())?);
         }
-        self.charge_literal(cost::LIST, cost_before, is_free)?;
+        self.charge_literal(cost::LIST_COST, cost_before, is_free)?;
         Ok(Value::List(Arc::new(items)))
     }
 
@@ -282,11 +282,11 @@ impl<'a> Walk<'a> {
         for entry in &map.entries {
             let EntryExpr::MapEntry(entry) = &entry.expr else { return Err(NoSuchOverload) };
             let key = self.value(&entry.key)?;
-            self.budget.spend(1, 2 * STEP + operators::bytes(&key))?;
+            self.budget.spend_work(1, 2 * WORK_PER_STEP + operators::string_len(&key))?;
             let key: Key = key.try_into().map_err(|_| NoSuchOverload)?;
             members.extend(self.item(&entry.value, entry.optional)?.map(|value| (key, value)));
         }
-        self.charge_literal(cost::MAP, cost_before, is_free)?;
+        self.charge_literal(cost::MAP_COST, cost_before, is_free)?;
         Ok(super::map(members))
     }
 }

@@ -7,7 +7,7 @@ use kube_cel::cel::extractors::This;
 use kube_cel::cel::objects::Opaque;
 use kube_cel::cel::{Context, ExecutionError, ResolveResult, Value};
 
-use super::string_formats::fits;
+use super::string_formats::matches_format;
 use super::values::optional;
 
 type Validator = fn(&str) -> Vec<String>;
@@ -16,16 +16,16 @@ const FORMATS: &[(&str, Validator)] = &[
     ("dns1123Label", names::dns_1123_label),
     ("dns1123Subdomain", names::dns_1123_subdomain),
     ("dns1035Label", names::dns_1035_label),
-    ("dns1123LabelPrefix", |text| names::dns_1123_label(&with_suffix(text))),
-    ("dns1123SubdomainPrefix", |text| names::dns_1123_subdomain(&with_suffix(text))),
-    ("dns1035LabelPrefix", |text| names::dns_1035_label(&with_suffix(text))),
+    ("dns1123LabelPrefix", |text| names::dns_1123_label(&mask_trailing_dash(text))),
+    ("dns1123SubdomainPrefix", |text| names::dns_1123_subdomain(&mask_trailing_dash(text))),
+    ("dns1035LabelPrefix", |text| names::dns_1035_label(&mask_trailing_dash(text))),
     ("qualifiedName", names::qualified_name),
     ("labelValue", names::label_value),
-    ("uri", |text| unless(fits("uri", text), &format!("parse {text:?}: invalid URI for request"))),
-    ("uuid", |text| unless(fits("uuid", text), "does not match the UUID format")),
-    ("byte", |text| unless(fits("byte", text), "invalid base64")),
-    ("date", |text| unless(fits("date", text), "invalid date")),
-    ("datetime", |text| unless(fits("datetime", text), "invalid datetime")),
+    ("uri", |text| error_unless(matches_format("uri", text), &format!("parse {text:?}: invalid URI for request"))),
+    ("uuid", |text| error_unless(matches_format("uuid", text), "does not match the UUID format")),
+    ("byte", |text| error_unless(matches_format("byte", text), "invalid base64")),
+    ("date", |text| error_unless(matches_format("date", text), "invalid date")),
+    ("datetime", |text| error_unless(matches_format("datetime", text), "invalid datetime")),
 ];
 
 /// An index into `FORMATS`.
@@ -55,11 +55,11 @@ pub(super) fn register(context: &mut Context<'_>) {
 }
 
 /// Completes a prefix that ends in a dash. Like upstream, this also masks the character before the dash.
-fn with_suffix(prefix: &str) -> String {
+fn mask_trailing_dash(prefix: &str) -> String {
     let stem = prefix.strip_suffix('-').and_then(|rest| rest.strip_suffix(|c: char| c.is_ascii()));
     stem.map_or_else(|| prefix.to_owned(), |stem| format!("{stem}a"))
 }
 
-fn unless(fits: bool, message: &str) -> Vec<String> {
+fn error_unless(fits: bool, message: &str) -> Vec<String> {
     if fits { Vec::new() } else { vec![message.to_owned()] }
 }

@@ -9,7 +9,7 @@ use kube_cel::cel::common::ast::{
     CallExpr, ComprehensionExpr, EntryExpr, Expr, IdedExpr, ListExpr, MapExpr, SelectExpr,
 };
 
-use super::tree::{exists, undeclared};
+use super::tree::{function_exists, undeclared};
 use super::types::{BOOL, LIST, MAP, OPTIONAL, Type, listed};
 use super::{Scope, VARIABLES, literals, macros, overloads, standard};
 
@@ -18,7 +18,7 @@ const MAX_TYPE_SIZE: usize = 32;
 
 type Names<'n> = BTreeMap<String, Type<'n>>;
 
-pub(super) struct Walk<'n, 'v> {
+pub(super) struct TypeChecker<'n, 'v> {
     names: Names<'n>,
     variables: &'v Names<'n>,
     /// With `None`, the functions of all scopes are available.
@@ -28,7 +28,7 @@ pub(super) struct Walk<'n, 'v> {
     errors: Vec<String>,
 }
 
-impl<'n, 'v> Walk<'n, 'v> {
+impl<'n, 'v> TypeChecker<'n, 'v> {
     pub fn new(names: Names<'n>, variables: &'v Names<'n>, scope: Option<Scope>) -> Self {
         Self { names, variables, scope, formats: false, errors: Vec::new() }
     }
@@ -52,7 +52,7 @@ impl<'n, 'v> Walk<'n, 'v> {
             Expr::Comprehension(comprehension) => self.comprehension(comprehension),
             Expr::List(list) => {
                 let items = self.items(list);
-                Type::list(self.common(items))
+                Type::list(self.common_item_type(items))
             }
             Expr::Map(map) => self.map(map),
             Expr::Struct(made) => {
@@ -100,14 +100,14 @@ impl<'n, 'v> Walk<'n, 'v> {
                 values.push(self.item(&entry.value, entry.optional));
             }
         }
-        Type::Of(MAP, vec![self.common(keys), self.common(values)])
+        Type::Of(MAP, vec![self.common_item_type(keys), self.common_item_type(values)])
     }
 
     /// Returns the type that all items of a list or map literal must share.
-    fn common(&mut self, items: Vec<Type<'n>>) -> Type<'n> {
+    fn common_item_type(&mut self, items: Vec<Type<'n>>) -> Type<'n> {
         match items.iter().find(|item| !self.formats && !item.may_equal(&items[0])) {
             Some(other) => self.reject(format!("expected type '{}' but found '{other}'", items[0])),
-            None => items.into_iter().reduce(|a, b| a.or(&b)).unwrap_or(Type::Unknown),
+            None => items.into_iter().reduce(|a, b| a.union_with(&b)).unwrap_or(Type::Unknown),
         }
     }
 
@@ -141,7 +141,7 @@ impl<'n, 'v> Walk<'n, 'v> {
     fn call(&mut self, call: &CallExpr) -> Type<'n> {
         let name = call.func_name.as_str();
         let namespace = self.namespace(call);
-        if let Some(namespace) = namespace.filter(|namespace| !self.offers(namespace, name)) {
+        if let Some(namespace) = namespace.filter(|namespace| !self.is_function_available(namespace, name)) {
             return self.reject(undeclared(namespace));
         }
         if let Ok(Some(expanded)) = macros::expand(call) {
@@ -157,11 +157,11 @@ impl<'n, 'v> Walk<'n, 'v> {
             (None, Some(template), [with]) if name == "format" => self.format(template, with),
             (None, target, args) => {
                 let of: Vec<_> = target.into_iter().chain(args).map(|operand| self.visit(operand)).collect();
-                self.operator(name, args, &of).unwrap_or_else(|| self.resolve(name, target.is_some(), &of))
+                self.operator(name, args, &of).unwrap_or_else(|| self.resolve_overload(name, target.is_some(), &of))
             }
             (Some(namespace), _, args) => {
                 let of: Vec<_> = args.iter().map(|operand| self.visit(operand)).collect();
-                self.resolve(&format!("{namespace}.{name}"), false, &of)
+                self.resolve_overload(&format!("{namespace}.{name}"), false, &of)
             }
         }
     }
@@ -170,11 +170,11 @@ impl<'n, 'v> Walk<'n, 'v> {
     fn namespace<'c>(&self, call: &'c CallExpr) -> Option<&'c str> {
         let Expr::Ident(name) = &call.target.as_ref()?.expr else { return None };
         let is_namespace = (name == "cel" && call.func_name == "bind")
-            || (!standard::is_type(name) && exists(Some(name), &call.func_name));
+            || (!standard::is_type(name) && function_exists(Some(name), &call.func_name));
         is_namespace.then_some(name)
     }
 
-    fn offers(&self, namespace: &str, name: &str) -> bool {
+    fn is_function_available(&self, namespace: &str, name: &str) -> bool {
         match namespace {
             "cel" => self.scope.is_none_or(|scope| scope.device),
             "jsonpatch" => self.scope.is_none_or(|scope| !scope.device && !scope.rule),
@@ -182,7 +182,7 @@ impl<'n, 'v> Walk<'n, 'v> {
         }
     }
 
-    fn resolve(&mut self, name: &str, is_method: bool, of: &[Type<'n>]) -> Type<'n> {
+    fn resolve_overload(&mut self, name: &str, is_method: bool, of: &[Type<'n>]) -> Type<'n> {
         if !overloads::is_declared(name) {
             return self.reject(undeclared(name));
         }
@@ -199,8 +199,8 @@ impl<'n, 'v> Walk<'n, 'v> {
         Some(match (name, of) {
             // A comprehension's accumulator starts empty, and takes the type of the items added to it.
             ("_+_", [Type::Of(LIST, _), added]) if is_collected(0) => added.clone(),
-            ("_?_:_", [only, more, _]) if is_collected(2) && only.fits(&BOOL) => more.clone(),
-            ("_&&_" | "_||_", _) => match of.iter().find(|operand| !operand.fits(&BOOL)) {
+            ("_?_:_", [only, more, _]) if is_collected(2) && only.is_compatible_with(&BOOL) => more.clone(),
+            ("_&&_" | "_||_", _) => match of.iter().find(|operand| !operand.is_compatible_with(&BOOL)) {
                 Some(other) => self.reject(format!("expected type 'bool' but found '{other}'")),
                 None => BOOL,
             },
@@ -222,7 +222,7 @@ impl<'n, 'v> Walk<'n, 'v> {
         };
         let of = [self.visit(template), list];
         self.formats = outside;
-        self.resolve("format", true, &of)
+        self.resolve_overload("format", true, &of)
     }
 
     fn comprehension(&mut self, of: &ComprehensionExpr) -> Type<'n> {

@@ -29,13 +29,13 @@ struct Variable {
 }
 
 #[derive(Default)]
-pub(super) struct Lazy {
+pub(super) struct LazyVariables {
     variables: Vec<Variable>,
     positions: HashMap<String, usize>,
     waiting: Cell<usize>,
 }
 
-impl Lazy {
+impl LazyVariables {
     pub fn push(&mut self, name: &str, expression: Expression) {
         self.positions.insert(name.to_owned(), self.variables.len());
         self.variables.push(Variable { name: name.to_owned(), expression, value: OnceCell::new() });
@@ -55,7 +55,7 @@ impl Lazy {
         let Variable { name, expression, value } = &self.variables[at];
         value.get_or_init(|| {
             let before = self.waiting.replace(self.waiting.get() + 1);
-            let outcome = expression.evaluate_seeing(Visible(at), with);
+            let outcome = expression.evaluate_with_visible(Visible(at), with);
             self.waiting.set(before);
             outcome.map_err(|error| {
                 // The message is truncated, because every variable that refers to this one repeats it.

@@ -43,7 +43,7 @@ pub(super) fn bad_argument(call: &CallExpr) -> Option<String> {
 
 fn failed_conversion(name: &str, given: &IdedExpr) -> Option<String> {
     let Expr::Literal(_) = &given.expr else { return None };
-    let convert = |value| calls::call(name, false, &[value], &mut Budget::after(0, 0));
+    let convert = |value| calls::call(name, false, &[value], &mut Budget::remaining_after(0, 0));
     std::panic::catch_unwind(|| Value::resolve(given, functions()).and_then(convert).err().as_ref().map(error_message))
         .unwrap_or_else(|_| Some("type conversion error".to_owned()))
 }
@@ -52,7 +52,7 @@ fn failed_conversion(name: &str, given: &IdedExpr) -> Option<String> {
 pub(super) fn check_template(mut template: &str, arguments: &[Type<'_>]) -> Result<(), String> {
     let mut used = 0;
     while let Some((_, after)) = template.split_once('%') {
-        let (_, verb, rest_after) = printing::clause(after).ok_or("unexpected end of string")?;
+        let (_, verb, rest_after) = printing::parse_clause(after).ok_or("unexpected end of string")?;
         template = rest_after;
         if verb != '%' {
             check_clause(verb, arguments.get(used).ok_or_else(|| format!("index {used} out of range"))?)?;
@@ -68,7 +68,7 @@ pub(super) fn check_template(mut template: &str, arguments: &[Type<'_>]) -> Resu
 fn check_clause(verb: char, of: &Type<'_>) -> Result<(), String> {
     const PRINTABLE: &str = "string clause can only be used on strings, bools, bytes, ints, doubles, maps, lists, types, \
                              durations, and timestamps";
-    let is = |names: &[&'static str]| names.iter().any(|name| of.fits(&Type::Plain(name)));
+    let is = |names: &[&'static str]| names.iter().any(|name| of.is_compatible_with(&Type::Plain(name)));
     let (fits, why) = match (verb, of) {
         ('s', Type::Plain(name)) => (!name.contains('.'), PRINTABLE),
         ('s', _) => (!matches!(of, Type::Object(_) | Type::Of(OPTIONAL, _)), PRINTABLE),

@@ -41,22 +41,22 @@ pub(crate) fn expand(call: &CallExpr) -> Result<Option<IdedExpr>, String> {
             return Ok(Some(bind(name, value.clone(), body.clone())));
         }
         ("all" | "exists" | "existsOne" | "exists_one", [key, value, predicate]) => {
-            quantified(name, predicate.clone()).over_pairs(key, value)?
+            quantifier_loop(name, predicate.clone()).into_pair_comprehension(key, value)?
         }
         ("transformList" | "transformMap" | "transformMapEntry", [key, value, filter @ .., transform])
             if filter.len() < 2 =>
         {
             let item = if name == "transformMap" { entry(key.clone(), transform.clone()) } else { transform.clone() };
             let end = if name == "transformList" { ident(RESULT) } else { function(MERGED, [ident(RESULT)]) };
-            collected(filter.first().cloned(), item, end).over_pairs(key, value)?
+            list_building_loop(filter.first().cloned(), item, end).into_pair_comprehension(key, value)?
         }
         ("sortBy", [item, key]) => {
             let end = function(SORTED, [ident(TARGET), ident(RESULT)]);
-            collected(None, key.clone(), end).over(variable(item)?, ident(TARGET), RESULT)
+            list_building_loop(None, key.clone(), end).over(variable(item)?, ident(TARGET), RESULT)
         }
-        ("optMap", [value, transform]) => return if_present(target, value, list([transform.clone()])).map(Some),
+        ("optMap", [value, transform]) => return map_optional(target, value, list([transform.clone()])).map(Some),
         ("optFlatMap", [value, transform]) => {
-            return if_present(target, value, function(LISTED, [transform.clone()])).map(Some);
+            return map_optional(target, value, function(LISTED, [transform.clone()])).map(Some);
         }
         _ => return Ok(None),
     };
@@ -74,18 +74,18 @@ pub(super) fn variable_name_error(call: &CallExpr) -> Option<String> {
 }
 
 pub(super) fn register(context: &mut Context<'_>) {
-    context.add_function(LISTED, |optional: Value| present(&[optional]));
-    context.add_function("optional.unwrap", |optionals: Arc<Vec<Value>>| present(&optionals));
-    context.add_function("unwrapOpt", |This(optionals): This<Arc<Vec<Value>>>| present(&optionals));
+    context.add_function(LISTED, |optional: Value| unwrap_optionals(&[optional]));
+    context.add_function("optional.unwrap", |optionals: Arc<Vec<Value>>| unwrap_optionals(&optionals));
+    context.add_function("unwrapOpt", |This(optionals): This<Arc<Vec<Value>>>| unwrap_optionals(&optionals));
 }
 
 /// Implements the helper functions of the expansions. The library would copy list items, which loses their schema
 /// information.
 pub(super) fn call(name: &str, operands: &[Value]) -> Option<ResolveResult> {
     Some(match (name, operands) {
-        ("optional.unwrap" | "unwrapOpt", [Value::List(optionals)]) => present(optionals),
-        (MERGED, [Value::List(maps)]) => merged(maps),
-        (SORTED, [Value::List(items), Value::List(keys)]) => sorted(items, keys),
+        ("optional.unwrap" | "unwrapOpt", [Value::List(optionals)]) => unwrap_optionals(optionals),
+        (MERGED, [Value::List(maps)]) => merge_maps(maps),
+        (SORTED, [Value::List(items), Value::List(keys)]) => sort_by_keys(items, keys),
         (MERGED | SORTED, _) => Err(ExecutionError::NoSuchOverload),
         _ => return None,
     })
@@ -100,7 +100,7 @@ struct Loop {
 
 impl Loop {
     fn over(self, item: &str, range: IdedExpr, collects: &str) -> IdedExpr {
-        of(Expr::Comprehension(Box::new(ComprehensionExpr {
+        generated_node(Expr::Comprehension(Box::new(ComprehensionExpr {
             iter_range: range,
             iter_var: item.to_owned(),
             iter_var2: None,
@@ -112,7 +112,7 @@ impl Loop {
         })))
     }
 
-    fn over_pairs(self, key: &IdedExpr, value: &IdedExpr) -> Result<IdedExpr, String> {
+    fn into_pair_comprehension(self, key: &IdedExpr, value: &IdedExpr) -> Result<IdedExpr, String> {
         let step = bind(variable(value)?, function(INDEX, [ident(TARGET), key.clone()]), self.step);
         Ok(Loop { step, ..self }.over(variable(key)?, function(KEYS, [ident(TARGET)]), RESULT))
     }
@@ -122,7 +122,7 @@ fn bind(name: &str, value: IdedExpr, body: IdedExpr) -> IdedExpr {
     Loop { first: value, condition: boolean(false), step: ident(name), end: body }.over("@unused", list([]), name)
 }
 
-fn quantified(name: &str, predicate: IdedExpr) -> Loop {
+fn quantifier_loop(name: &str, predicate: IdedExpr) -> Loop {
     let result = || ident(RESULT);
     let (first, undecided, joined) = match name {
         "all" => (boolean(true), result(), LOGICAL_AND),
@@ -141,7 +141,7 @@ fn quantified(name: &str, predicate: IdedExpr) -> Loop {
     Loop { first, condition, step: function(joined, [result(), predicate]), end: result() }
 }
 
-fn collected(filter: Option<IdedExpr>, item: IdedExpr, end: IdedExpr) -> Loop {
+fn list_building_loop(filter: Option<IdedExpr>, item: IdedExpr, end: IdedExpr) -> Loop {
     let more = function(ADD, [ident(RESULT), list([item])]);
     let step = match filter {
         Some(filter) => function(CONDITIONAL, [filter, more, ident(RESULT)]),
@@ -151,12 +151,12 @@ fn collected(filter: Option<IdedExpr>, item: IdedExpr, end: IdedExpr) -> Loop {
 }
 
 /// Returns a comprehension that maps a list of at most one item to another such list.
-fn if_present(optional: &IdedExpr, value: &IdedExpr, transform: IdedExpr) -> Result<IdedExpr, String> {
+fn map_optional(optional: &IdedExpr, value: &IdedExpr, transform: IdedExpr) -> Result<IdedExpr, String> {
     let once = Loop { first: list([]), condition: boolean(true), step: transform, end: ident(RESULT) };
     Ok(function(OPT_INDEX, [once.over(variable(value)?, function(LISTED, [optional.clone()]), RESULT), number(0)]))
 }
 
-fn present(optionals: &[Value]) -> ResolveResult {
+fn unwrap_optionals(optionals: &[Value]) -> ResolveResult {
     let mut values = Vec::new();
     for optional in optionals {
         values.extend(<&OptionalValue>::try_from(optional)?.value().cloned());
@@ -164,7 +164,7 @@ fn present(optionals: &[Value]) -> ResolveResult {
     Ok(Value::List(Arc::new(values)))
 }
 
-fn merged(maps: &[Value]) -> ResolveResult {
+fn merge_maps(maps: &[Value]) -> ResolveResult {
     let mut all = HashMap::new();
     for map in maps {
         let Value::Map(members) = map else { return Err(ExecutionError::NoSuchOverload) };
@@ -177,7 +177,7 @@ fn merged(maps: &[Value]) -> ResolveResult {
     Ok(super::map(all))
 }
 
-fn sorted(items: &[Value], keys: &[Value]) -> ResolveResult {
+fn sort_by_keys(items: &[Value], keys: &[Value]) -> ResolveResult {
     if keys.iter().any(|key| key.partial_cmp(&keys[0]).is_none()) {
         return Err(ExecutionError::function_error(SORTED, "list elements must be comparable"));
     }
@@ -193,32 +193,32 @@ fn variable(argument: &IdedExpr) -> Result<&str, String> {
     }
 }
 
-fn of(expr: Expr) -> IdedExpr {
+fn generated_node(expr: Expr) -> IdedExpr {
     IdedExpr { id: 0, expr }
 }
 
 fn ident(name: &str) -> IdedExpr {
-    of(Expr::Ident(name.to_owned()))
+    generated_node(Expr::Ident(name.to_owned()))
 }
 
 fn number(value: i64) -> IdedExpr {
-    of(Expr::Literal(LiteralValue::Int(value.into())))
+    generated_node(Expr::Literal(LiteralValue::Int(value.into())))
 }
 
 fn boolean(value: bool) -> IdedExpr {
-    of(Expr::Literal(LiteralValue::Boolean(value.into())))
+    generated_node(Expr::Literal(LiteralValue::Boolean(value.into())))
 }
 
 fn list<const N: usize>(items: [IdedExpr; N]) -> IdedExpr {
-    of(Expr::List(ListExpr::new(items.into())))
+    generated_node(Expr::List(ListExpr::new(items.into())))
 }
 
 /// Returns a map literal with one entry.
 fn entry(key: IdedExpr, value: IdedExpr) -> IdedExpr {
     let expr = EntryExpr::MapEntry(MapEntryExpr { key, value, optional: false });
-    of(Expr::Map(MapExpr { entries: vec![IdedEntryExpr { id: 0, expr }] }))
+    generated_node(Expr::Map(MapExpr { entries: vec![IdedEntryExpr { id: 0, expr }] }))
 }
 
 fn function<const N: usize>(name: &str, args: [IdedExpr; N]) -> IdedExpr {
-    of(Expr::Call(CallExpr { func_name: name.to_owned(), target: None, args: args.into() }))
+    generated_node(Expr::Call(CallExpr { func_name: name.to_owned(), target: None, args: args.into() }))
 }

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use api::k8s_openapi::apiextensions_apiserver::pkg::apis::apiextensions::v1::JSONSchemaProps;
 
-use super::infer::Walk;
+use super::infer::TypeChecker;
 use super::types::{BOOL, STRING, Type};
 use super::{CompileError, Expression, Scope, source};
 use crate::builtin::Schemas;
@@ -12,7 +12,7 @@ use crate::node::Node;
 
 /// The types of an expression's variables. A variable without an entry can have any type.
 #[derive(Clone, Default)]
-pub struct Models<'n> {
+pub struct TypeEnvironment<'n> {
     names: BTreeMap<String, Type<'n>>,
     variables: BTreeMap<String, Type<'n>>,
 }
@@ -62,30 +62,30 @@ pub enum CheckError {
     WrongType { wanted: ResultType, found: String },
 }
 
-impl<'n> Models<'n> {
+impl<'n> TypeEnvironment<'n> {
     /// Returns the variables that admission webhooks and policies have for any kind.
     pub fn of_admission() -> Self {
         let mut models = Self::default();
-        models.name("request", &super::request::REQUEST);
-        models.name("namespaceObject", Schemas::builtin().kind("", "v1", "Namespace").expect("it is built in"));
+        models.declare("request", &super::request::REQUEST);
+        models.declare("namespaceObject", Schemas::builtin().kind("", "v1", "Namespace").expect("it is built in"));
         models
     }
 
-    pub fn name(&mut self, name: &str, model: &'n Node) {
+    pub fn declare(&mut self, name: &str, model: &'n Node) {
         self.names.insert(name.to_owned(), Type::of(model));
     }
 
-    pub(crate) fn name_by_schema(&mut self, name: &str, schema: &'n JSONSchemaProps) {
+    pub(crate) fn declare_with_schema(&mut self, name: &str, schema: &'n JSONSchemaProps) {
         self.names.insert(name.to_owned(), Type::of_schema(schema));
     }
 
-    pub(crate) fn optional_by_schema(&mut self, name: &str, schema: &'n JSONSchemaProps) {
+    pub(crate) fn declare_optional(&mut self, name: &str, schema: &'n JSONSchemaProps) {
         self.names.insert(name.to_owned(), Type::optional(Type::of_schema(schema)));
     }
 
     /// Type-checks an expression before it is stored. Stored expressions are compiled without type checks.
-    pub fn admit(&self, text: &str, scope: Scope, wanted: ResultType) -> Result<(), CheckError> {
-        let compile_error = |error: &str| CompileError(source::located(error, text));
+    pub fn validate_expression(&self, text: &str, scope: Scope, wanted: ResultType) -> Result<(), CheckError> {
+        let compile_error = |error: &str| CompileError(source::add_source_position(error, text));
         Expression::compile(text, scope).map_err(|error| compile_error(&error.0))?;
         let (found, errors) = self.infer(text, Some(scope));
         match (errors.first(), found) {
@@ -100,7 +100,7 @@ impl<'n> Models<'n> {
     /// Defines `variables.<name>` for later expressions, and returns its type errors.
     pub fn define(&mut self, name: &str, text: &str) -> Vec<String> {
         let (found, errors) = self.infer(text, None);
-        self.variables.insert(name.to_owned(), found.of_variable());
+        self.variables.insert(name.to_owned(), found.as_policy_variable());
         errors
     }
 
@@ -118,7 +118,7 @@ impl<'n> Models<'n> {
         let Ok(tree) = source::parse(text) else {
             return (Type::Unknown, Vec::new());
         };
-        Walk::new(self.names.clone(), &self.variables, scope).run(&tree)
+        TypeChecker::new(self.names.clone(), &self.variables, scope).run(&tree)
     }
 }
 
@@ -128,8 +128,8 @@ mod tests {
 
     fn check(text: &str, wanted: ResultType, expected: &[&str]) {
         let schemas = Schemas::builtin();
-        let mut models = Models::of_admission();
-        models.name("object", schemas.kind("apps", "v1", "Deployment").expect("a kind"));
+        let mut models = TypeEnvironment::of_admission();
+        models.declare("object", schemas.kind("apps", "v1", "Deployment").expect("a kind"));
         assert_eq!(models.define("replicas", "object.spec.replicas"), [""; 0]);
         assert_eq!(models.check(text, wanted), expected, "{text}");
     }

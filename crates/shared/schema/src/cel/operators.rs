@@ -12,7 +12,7 @@ use kube_cel::cel::common::ast::operators as op;
 use kube_cel::cel::objects::KeyRef;
 use kube_cel::cel::{ResolveResult, Value};
 
-use super::budget::{BYTE, Budget, STEP};
+use super::budget::{Budget, WORK_PER_BYTE, WORK_PER_STEP};
 use super::lazy::Visible;
 use super::values::{as_optional, eval_error, optional};
 use super::{Variables, unescaped};
@@ -41,15 +41,16 @@ impl Operators<'_> {
             (op::NEGATE, [a]) => Value::Int(0) - a.clone(),
             (op::IN, [a, Value::List(items)]) => self.is_in(a, items.iter()).map(Value::Bool),
             (op::ADD, [Value::List(a), Value::List(b)]) => {
-                self.budget.spend(a.len() + b.len(), STEP)?;
+                self.budget.spend_work(a.len() + b.len(), WORK_PER_STEP)?;
                 match self.with.shapes.keys_of(a) {
-                    Some(keys) => Ok(self.with.shapes.unordered(self.union(a, b, &keys)?, keys)),
+                    Some(keys) => Ok(self.with.shapes.unordered_list(self.union(a, b, &keys)?, keys)),
                     None => Ok(Value::List(Arc::new([&a[..], &b[..]].concat()))),
                 }
             }
-            (_, [a, b]) => {
-                self.budget.spend(bytes(a) + bytes(b), BYTE).and_then(|()| self.look_up_or_compute(name, a, b))
-            }
+            (_, [a, b]) => self
+                .budget
+                .spend_work(string_len(a) + string_len(b), WORK_PER_BYTE)
+                .and_then(|()| self.apply_binary_operator(name, a, b)),
             _ => Err(NoSuchOverload),
         }
     }
@@ -59,19 +60,21 @@ impl Operators<'_> {
     }
 
     fn equal(&mut self, a: &Value, b: &Value) -> BoolResult {
-        self.budget.spend(1, STEP / 4 + bytes(a).min(bytes(b)))?;
+        self.budget.spend_work(1, WORK_PER_STEP / 4 + string_len(a).min(string_len(b)))?;
         match (a, b) {
             (Value::List(a), Value::List(b)) if a.len() != b.len() => Ok(false),
             (Value::List(a), Value::List(b)) if self.with.shapes.keys_of(a).is_some() => self.has_all(a, b),
             (Value::List(a), Value::List(b)) => all(a.iter().zip(b.iter()), |(a, b)| self.equal(a, b)),
             (Value::Map(a), Value::Map(b)) if a.map.len() != b.map.len() => Ok(false),
             (Value::Map(a), Value::Map(b)) => all(a.map.iter(), |(key, a)| {
-                self.budget.spend(bytes(&key.into()), 1)?;
+                self.budget.spend_work(string_len(&key.into()), 1)?;
                 b.get(key).map_or(Ok(false), |b| self.equal(a, b))
             }),
             _ => match [a, b].map(|side| as_optional(side)?.value()) {
                 [Some(a), Some(b)] => self.equal(a, b),
-                _ => Ok(a == b || zero_like(a, b).as_ref() == Some(b) || zero_like(b, a).as_ref() == Some(a)),
+                _ => Ok(a == b
+                    || zero_of_same_type(a, b).as_ref() == Some(b)
+                    || zero_of_same_type(b, a).as_ref() == Some(a)),
             },
         }
     }
@@ -86,7 +89,7 @@ impl Operators<'_> {
 
     /// Merges two unordered lists. An item of `b` replaces the item of `a` with the same keys, or else is appended.
     fn union(&mut self, a: &[Value], b: &[Value], keys: &[String]) -> Result<Vec<Value>, ExecutionError> {
-        self.budget.spend(8, STEP)?;
+        self.budget.spend_work(8, WORK_PER_STEP)?;
         let (mut items, mut index) = (Vec::new(), Index::new());
         for item in a.iter().chain(b) {
             let key = |name: &String| self.find(item, KeyRef::String(name)).ok().flatten().unwrap_or(Value::Null);
@@ -111,13 +114,13 @@ impl Operators<'_> {
         Ok(None)
     }
 
-    fn look_up_or_compute(&self, name: &str, a: &Value, b: &Value) -> ResolveResult {
+    fn apply_binary_operator(&self, name: &str, a: &Value, b: &Value) -> ResolveResult {
         match (name, b) {
             (op::IN, Value::Map(_) | Value::Opaque(_)) if as_optional(b).is_none() => {
                 // A value that cannot be a map key is not in the map.
                 Ok(Value::Bool(key(a).map_or(Ok(None), |key| self.find(b, key))?.is_some()))
             }
-            (op::INDEX, _) if as_optional(a).is_none() => self.find(a, key(b)?)?.ok_or_else(|| missing(a, b)),
+            (op::INDEX, _) if as_optional(a).is_none() => self.find(a, key(b)?)?.ok_or_else(|| missing_key_error(a, b)),
             (op::INDEX | op::OPT_INDEX | op::OPT_SELECT, _) => self.find(a, key(b)?).map(optional),
             _ => binary(name, a, b),
         }
@@ -170,7 +173,7 @@ fn digest(value: &Value) -> u64 {
 }
 
 /// Returns the length of a string, or zero for other values.
-pub(super) fn bytes(value: &Value) -> usize {
+pub(super) fn string_len(value: &Value) -> usize {
     match value {
         Value::String(text) => text.len(),
         Value::Bytes(bytes) => bytes.len(),
@@ -179,13 +182,13 @@ pub(super) fn bytes(value: &Value) -> usize {
 }
 
 fn binary(name: &str, a: &Value, b: &Value) -> ResolveResult {
-    let zeros = (zero_like(a, b), zero_like(b, a));
+    let zeros = (zero_of_same_type(a, b), zero_of_same_type(b, a));
     let (a, b) = (zeros.0.as_ref().unwrap_or(a), zeros.1.as_ref().unwrap_or(b));
     match (name, a, b) {
-        (op::LESS, ..) => ordered(a, b, Ordering::is_lt),
-        (op::LESS_EQUALS, ..) => ordered(a, b, Ordering::is_le),
-        (op::GREATER, ..) => ordered(a, b, Ordering::is_gt),
-        (op::GREATER_EQUALS, ..) => ordered(a, b, Ordering::is_ge),
+        (op::LESS, ..) => compare_order(a, b, Ordering::is_lt),
+        (op::LESS_EQUALS, ..) => compare_order(a, b, Ordering::is_le),
+        (op::GREATER, ..) => compare_order(a, b, Ordering::is_gt),
+        (op::GREATER_EQUALS, ..) => compare_order(a, b, Ordering::is_ge),
         (op::ADD, Value::Bytes(a), Value::Bytes(b)) => Ok([&a[..], &b[..]].concat().into()),
         (op::ADD, ..) => a.clone() + b.clone(),
         (op::SUBSTRACT, ..) => a.clone() - b.clone(),
@@ -198,7 +201,7 @@ fn binary(name: &str, a: &Value, b: &Value) -> ResolveResult {
 
 /// Converts the integer 0 to the type of `other`. An empty list sums to 0, because its item type is unknown at run
 /// time.
-fn zero_like(zero: &Value, other: &Value) -> Option<Value> {
+fn zero_of_same_type(zero: &Value, other: &Value) -> Option<Value> {
     match (zero, other) {
         (Value::Int(0), Value::Float(_)) => Some(Value::Float(0.0)),
         (Value::Int(0), Value::UInt(_) | Value::Duration(_)) => (other.clone() - other.clone()).ok(),
@@ -206,7 +209,7 @@ fn zero_like(zero: &Value, other: &Value) -> Option<Value> {
     }
 }
 
-fn ordered(a: &Value, b: &Value, is: fn(Ordering) -> bool) -> ResolveResult {
+fn compare_order(a: &Value, b: &Value, is: fn(Ordering) -> bool) -> ResolveResult {
     let order = match (a, b) {
         (Value::Bytes(a), Value::Bytes(b)) => Some(a.cmp(b)),
         (Value::Null, _) => None,
@@ -222,7 +225,7 @@ fn key(value: &Value) -> Result<KeyRef<'_>, ExecutionError> {
     }
 }
 
-fn missing(of: &Value, key: &Value) -> ExecutionError {
+fn missing_key_error(of: &Value, key: &Value) -> ExecutionError {
     match (of, key) {
         (Value::List(_), Value::Int(at)) => eval_error(format!("index out of bounds: {at}")),
         (_, Value::Int(key)) => ExecutionError::no_such_key(&key.to_string()),

@@ -6,10 +6,10 @@ use std::sync::LazyLock;
 
 use super::types::Type;
 
-const PARAMETERS: [&str; 2] = ["A", "B"];
+const TYPE_PARAMETERS: [&str; 2] = ["A", "B"];
 
 /// The types bound to the type parameters in one call.
-type Bound<'n> = [Option<Type<'n>>; 2];
+type TypeBindings<'n> = [Option<Type<'n>>; 2];
 
 struct Overload {
     is_method: bool,
@@ -43,7 +43,7 @@ pub(crate) fn is_declared(name: &str) -> bool {
 pub(super) fn resolve<'n>(name: &str, is_method: bool, operands: &[Type<'n>]) -> Option<Type<'n>> {
     let candidates =
         OVERLOADS.get(name)?.iter().filter(|of| of.is_method == is_method && of.parameters.len() == operands.len());
-    let mut results = candidates.filter_map(|overload| overload.apply(operands));
+    let mut results = candidates.filter_map(|overload| overload.result_type(operands));
     let first = results.next()?;
     if results.all(|other| first.is_known() && other.is_known() && other.may_equal(&first)) {
         return Some(first);
@@ -59,8 +59,8 @@ impl Overload {
         Self { is_method: !receiver.is_empty(), parameters, result: parse_type(result) }
     }
 
-    fn apply<'n>(&self, operands: &[Type<'n>]) -> Option<Type<'n>> {
-        let mut bound = Bound::default();
+    fn result_type<'n>(&self, operands: &[Type<'n>]) -> Option<Type<'n>> {
+        let mut bound = TypeBindings::default();
         let fits = self.parameters.iter().zip(operands).all(|(wanted, given)| bind(wanted, given, &mut bound));
         fits.then(|| substitute(&self.result, &bound))
     }
@@ -83,26 +83,26 @@ fn parse_type(text: &'static str) -> Type<'static> {
     }
 }
 
-fn parameter(of: &Type<'_>) -> Option<usize> {
-    PARAMETERS.iter().position(|parameter| matches!(of, Type::Plain(name) if name == parameter))
+fn type_parameter_index(of: &Type<'_>) -> Option<usize> {
+    TYPE_PARAMETERS.iter().position(|parameter| matches!(of, Type::Plain(name) if name == parameter))
 }
 
-fn bind<'n>(wanted: &Type<'n>, given: &Type<'n>, bound: &mut Bound<'n>) -> bool {
-    if let Some(at) = parameter(wanted) {
+fn bind<'n>(wanted: &Type<'n>, given: &Type<'n>, bound: &mut TypeBindings<'n>) -> bool {
+    if let Some(at) = type_parameter_index(wanted) {
         let known = bound[at].get_or_insert_with(|| given.clone());
-        let fits = known.fits(given);
-        *known = known.or(given);
+        let fits = known.is_compatible_with(given);
+        *known = known.union_with(given);
         return fits;
     }
     match (wanted, given) {
         (Type::Of(_, parts), Type::Unknown) => parts.iter().all(|part| bind(part, given, bound)),
         (Type::Of(a, wanted), Type::Of(b, given)) => a == b && wanted.iter().zip(given).all(|(a, b)| bind(a, b, bound)),
-        _ => wanted.fits(given),
+        _ => wanted.is_compatible_with(given),
     }
 }
 
-fn substitute<'n>(result: &Type<'n>, bound: &Bound<'n>) -> Type<'n> {
-    match (parameter(result), result) {
+fn substitute<'n>(result: &Type<'n>, bound: &TypeBindings<'n>) -> Type<'n> {
+    match (type_parameter_index(result), result) {
         (Some(at), _) => bound[at].clone().unwrap_or(Type::Unknown),
         (None, Type::Of(name, parts)) => Type::Of(name, parts.iter().map(|part| substitute(part, bound)).collect()),
         (None, _) => result.clone(),

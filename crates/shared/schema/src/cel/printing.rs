@@ -2,19 +2,19 @@
 
 use kube_cel::cel::{ExecutionError, Value};
 
-use super::budget::{BYTE, Budget};
+use super::budget::{Budget, WORK_PER_BYTE};
 use super::standard::{self, type_of};
 use super::values::eval_error;
 
 type Text = Result<String, ExecutionError>;
 
 pub(super) fn format(template: &str, arguments: &[Value], budget: &mut Budget) -> Text {
-    budget.spend(template.len(), BYTE)?;
+    budget.spend_work(template.len(), WORK_PER_BYTE)?;
     let (mut out, mut rest, mut at) = (String::new(), template, 0);
     while let Some((before, after)) = rest.split_once('%') {
         out.push_str(before);
         let (precision, verb, rest_after) =
-            clause(after).ok_or_else(|| eval_error("could not parse formatting clause"))?;
+            parse_clause(after).ok_or_else(|| eval_error("could not parse formatting clause"))?;
         rest = rest_after;
         if verb == '%' {
             out.push('%');
@@ -22,8 +22,8 @@ pub(super) fn format(template: &str, arguments: &[Value], budget: &mut Budget) -
         }
         let argument = arguments.get(at).ok_or_else(|| eval_error(format!("index {at} out of range")))?;
         budget.spend_by_size(argument)?;
-        let text = by_verb(verb, precision.into(), argument, budget)?;
-        budget.spend(text.len(), BYTE)?;
+        let text = format_by_verb(verb, precision.into(), argument, budget)?;
+        budget.spend_work(text.len(), WORK_PER_BYTE)?;
         out.push_str(&text);
         at += 1;
     }
@@ -31,7 +31,7 @@ pub(super) fn format(template: &str, arguments: &[Value], budget: &mut Budget) -
 }
 
 /// Parses a clause. Returns its precision, its verb and the remaining text.
-pub(super) fn clause(text: &str) -> Option<(u16, char, &str)> {
+pub(super) fn parse_clause(text: &str) -> Option<(u16, char, &str)> {
     let (precision, rest) = match text.strip_prefix('.') {
         Some(text) => text.split_at(text.find(|c: char| !c.is_ascii_digit())?),
         None => ("6", text),
@@ -40,19 +40,19 @@ pub(super) fn clause(text: &str) -> Option<(u16, char, &str)> {
     Some((precision.parse().ok()?, rest.next()?, rest.as_str()))
 }
 
-fn by_verb(verb: char, precision: usize, value: &Value, budget: &mut Budget) -> Text {
+fn format_by_verb(verb: char, precision: usize, value: &Value, budget: &mut Budget) -> Text {
     Ok(match (verb, value) {
         ('s', Value::List(_) | Value::Map(_)) => literal(value, budget)?,
         ('s', _) => scalar(value)?,
-        ('X', _) => by_verb('x', precision, value, budget)?.to_uppercase(),
+        ('X', _) => format_by_verb('x', precision, value, budget)?.to_uppercase(),
         ('x', Value::String(text)) => hex::encode(text.as_bytes()),
         ('x', Value::Bytes(bytes)) => hex::encode(bytes.as_slice()),
         ('b', Value::Bool(truth)) => u8::from(*truth).to_string(),
         ('b' | 'o' | 'd' | 'x', Value::Int(number)) if *number < 0 => {
-            format!("-{}", digits(verb, number.unsigned_abs()))
+            format!("-{}", format_integer(verb, number.unsigned_abs()))
         }
-        ('b' | 'o' | 'd' | 'x', Value::Int(number)) => digits(verb, number.unsigned_abs()),
-        ('b' | 'o' | 'd' | 'x', Value::UInt(number)) => digits(verb, *number),
+        ('b' | 'o' | 'd' | 'x', Value::Int(number)) => format_integer(verb, number.unsigned_abs()),
+        ('b' | 'o' | 'd' | 'x', Value::UInt(number)) => format_integer(verb, *number),
         ('f' | 'e', Value::Float(number)) if !number.is_finite() => number.to_string().replace("inf", "∞"),
         ('f' | 'e', Value::String(text)) if matches!(text.as_str(), "NaN" | "Infinity" | "-Infinity") => {
             text.replace("Infinity", "∞")
@@ -67,7 +67,7 @@ fn wrong_verb(verb: char, value: &Value) -> ExecutionError {
     eval_error(format!("error during formatting: %{verb} cannot be used on {}", type_of(value)))
 }
 
-fn digits(verb: char, number: u64) -> String {
+fn format_integer(verb: char, number: u64) -> String {
     match verb {
         'b' => format!("{number:b}"),
         'o' => format!("{number:o}"),
@@ -97,7 +97,7 @@ fn scientific(number: f64) -> String {
 }
 
 /// Formats a number like Go's `%g`.
-pub(super) fn double(number: f64) -> String {
+pub(super) fn format_double(number: f64) -> String {
     match split_exponent(&format!("{number:e}")) {
         _ if number.is_infinite() => format!("{number:+}").replace('i', "I"),
         (_, -4..6) => number.to_string(),
@@ -127,7 +127,7 @@ fn literal(value: &Value, budget: &mut Budget) -> Text {
         Value::Duration(_) => format!("duration({:?})", scalar(value)?),
         Value::Timestamp(_) => format!("timestamp({:?})", scalar(value)?),
         Value::Float(number) if number.is_finite() => format!("{number:.6}"),
-        Value::Float(number) => format!("{:?}", double(*number)),
+        Value::Float(number) => format!("{:?}", format_double(*number)),
         Value::List(items) => format!("[{}]", items.iter().map(inner).collect::<Result<Vec<_>, _>>()?.join(", ")),
         Value::Map(members) => {
             let entries = members.map.iter().map(|(key, of)| Ok(format!("{}:{}", inner(&key.into())?, inner(of)?)));
@@ -137,5 +137,5 @@ fn literal(value: &Value, budget: &mut Budget) -> Text {
         }
         _ => scalar(value)?,
     };
-    budget.spend(text.len(), 1).map(|()| text)
+    budget.spend_work(text.len(), 1).map(|()| text)
 }

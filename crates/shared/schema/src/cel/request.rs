@@ -23,7 +23,7 @@ pub(super) static REQUEST: LazyLock<Node> = LazyLock::new(|| {
             ("options", json!({})),
         ],
     );
-    json_schema::below(&serde_json::from_value(request).expect("it is a schema"))
+    json_schema::subschema_node(&serde_json::from_value(request).expect("it is a schema"))
 });
 
 fn object<const N: usize>(texts: &[&str], others: [(&str, Value); N]) -> Value {

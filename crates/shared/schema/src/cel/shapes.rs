@@ -13,14 +13,14 @@ pub(crate) type ListKeys = Arc<[String]>;
 type Unordered = (Weak<Vec<Value>>, ListKeys);
 
 #[derive(Default)]
-pub(crate) struct Shapes {
+pub(crate) struct SchemaHints {
     unordered: RefCell<HashMap<usize, Unordered>>,
     objects: HashMap<usize, Weak<HashMap<Key, Value>>>,
 }
 
-impl Shapes {
+impl SchemaHints {
     /// Creates a list of type `set` or `map`, whose order does not matter.
-    pub fn unordered(&self, items: Vec<Value>, keys: ListKeys) -> Value {
+    pub fn unordered_list(&self, items: Vec<Value>, keys: ListKeys) -> Value {
         let items = Arc::new(items);
         self.unordered.borrow_mut().insert(Arc::as_ptr(&items).addr(), (Arc::downgrade(&items), keys));
         Value::List(items)
@@ -36,13 +36,13 @@ impl Shapes {
         self.objects.insert(Arc::as_ptr(&fields.map).addr(), Arc::downgrade(&fields.map));
     }
 
-    pub fn mark_all(&mut self, value: &Value) {
+    pub fn mark_objects_recursively(&mut self, value: &Value) {
         match value {
             Value::Map(fields) => {
                 self.mark_object(fields);
-                fields.map.values().for_each(|value| self.mark_all(value));
+                fields.map.values().for_each(|value| self.mark_objects_recursively(value));
             }
-            Value::List(items) => items.iter().for_each(|item| self.mark_all(item)),
+            Value::List(items) => items.iter().for_each(|item| self.mark_objects_recursively(item)),
             _ => {}
         }
     }

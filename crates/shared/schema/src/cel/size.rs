@@ -7,7 +7,7 @@ pub(super) const MAX_DEPTH: usize = 250;
 
 /// Counts the consecutive operators within one pair of brackets, by precedence. Each adds a level to the syntax tree.
 #[derive(Default)]
-struct Chain {
+struct OperatorDepth {
     conditionals: usize,
     others: usize,
     members: usize,
@@ -17,17 +17,17 @@ struct Chain {
     deepest: usize,
 }
 
-impl Chain {
+impl OperatorDepth {
     fn depth(&self) -> usize {
         self.conditionals + self.others + self.members
     }
 
     fn operator(&mut self, c: char) {
         match c {
-            ',' => *self = Chain { deepest: self.deepest, ..Chain::default() },
+            ',' => *self = OperatorDepth { deepest: self.deepest, ..OperatorDepth::default() },
             // The parser builds a balanced tree for `&&` and `||`, so a chain of them adds little depth.
             '&' | '|' => (self.others, self.members) = (0, 0),
-            '?' | ':' => *self = Chain { conditionals: self.conditionals + 1, others: 0, members: 0, ..*self },
+            '?' | ':' => *self = OperatorDepth { conditionals: self.conditionals + 1, others: 0, members: 0, ..*self },
             '+' | '-' | '*' | '/' | '%' | '<' | '>' | '=' | '!' => (self.others, self.members) = (self.others + 1, 0),
             '.' => self.members += 1,
             _ => {}
@@ -41,16 +41,16 @@ pub fn check(text: &str) -> Result<(), String> {
     if size > MAX_CODE_POINTS {
         return Err(format!("expression code point size exceeds limit: size: {size}, limit {MAX_CODE_POINTS}"));
     }
-    if is_deep(text) { Err(too_deep()) } else { Ok(()) }
+    if exceeds_max_depth(text) { Err(too_deep()) } else { Ok(()) }
 }
 
 pub(super) fn too_deep() -> String {
     format!("expression recursion limit exceeded: {MAX_DEPTH}")
 }
 
-fn is_deep(text: &str) -> bool {
-    let mut around: Vec<Chain> = Vec::new();
-    let (mut chain, mut outside) = (Chain::default(), 0);
+fn exceeds_max_depth(text: &str) -> bool {
+    let mut around: Vec<OperatorDepth> = Vec::new();
+    let (mut chain, mut outside) = (OperatorDepth::default(), 0);
     let (mut rest, mut before) = (text.chars(), ' ');
     while let Some(c) = rest.next() {
         match c {
@@ -136,6 +136,9 @@ mod tests {
             assert_eq!(check(&fine), Ok(()), "{fine}");
         }
         assert!(check(&" ".repeat(100_001)).is_err_and(|error| error.ends_with("size: 100001, limit 100000")));
-        assert!(is_deep(&format!(r"'\\' + {}", nested(251))) && !is_deep(&format!(r"'\'{}'", nested(251))));
+        assert!(
+            exceeds_max_depth(&format!(r"'\\' + {}", nested(251)))
+                && !exceeds_max_depth(&format!(r"'\'{}'", nested(251)))
+        );
     }
 }

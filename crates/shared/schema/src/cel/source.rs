@@ -29,7 +29,7 @@ pub(crate) fn parse(written: &str) -> Result<IdedExpr, String> {
 
 /// Adds the source line and a caret to an error about an unknown name. The parser keeps no positions, so this works
 /// only if the name occurs once.
-pub(super) fn located(error: &str, text: &str) -> String {
+pub(super) fn add_source_position(error: &str, text: &str) -> String {
     let marked = || {
         let message = error.strip_prefix("ERROR: ")?;
         let name =
@@ -69,8 +69,8 @@ fn normalize(text: &str) -> String {
             continue;
         }
         rest = match c {
-            '"' | '\'' => literal(rest, c, &mut out),
-            '0' if after.starts_with('x') && out.trim_end().ends_with('-') => as_decimal(rest, &mut out),
+            '"' | '\'' => rewrite_string_literal(rest, c, &mut out),
+            '0' if after.starts_with('x') && out.trim_end().ends_with('-') => rewrite_hex_literal(rest, &mut out),
             '!' | '-' if !follows_operand && skip_blank(after).starts_with(c) => {
                 out.push_str("  ");
                 &skip_blank(after)[1..]
@@ -88,7 +88,7 @@ fn normalize(text: &str) -> String {
 }
 
 /// The parser cannot read `-0x10`. Returns what follows the number.
-fn as_decimal<'t>(text: &'t str, out: &mut String) -> &'t str {
+fn rewrite_hex_literal<'t>(text: &'t str, out: &mut String) -> &'t str {
     let rest = text[2..].trim_start_matches(|c: char| c.is_ascii_hexdigit());
     let written = &text[..text.len() - rest.len()];
     out.push_str(&u64::from_str_radix(&written[2..], 16).map_or_else(|_| written.to_owned(), |n| n.to_string()));
@@ -96,7 +96,7 @@ fn as_decimal<'t>(text: &'t str, out: &mut String) -> &'t str {
 }
 
 /// Rewrites the string literal at the start of `text` without raw or triple-quote syntax. Returns the remaining text.
-fn literal<'t>(text: &'t str, quote: char, out: &mut String) -> &'t str {
+fn rewrite_string_literal<'t>(text: &'t str, quote: char, out: &mut String) -> &'t str {
     let raw = out.ends_with(['r', 'R']);
     let rest = size::skip_string(&text[1..], quote, raw);
     let written = &text[..text.len() - rest.len()];
@@ -114,7 +114,7 @@ fn literal<'t>(text: &'t str, quote: char, out: &mut String) -> &'t str {
     let mut chars = within.chars().peekable();
     while let Some(c) = chars.next() {
         let by_number = match c {
-            '\\' if !raw => chars.next_if(|next| escaped(*next).is_some()).and_then(escaped),
+            '\\' if !raw => chars.next_if(|next| unescape_char(*next).is_some()).and_then(unescape_char),
             '\\' | '"' | '\'' | '\n' | '\r' => Some(c),
             _ => None,
         };
@@ -128,7 +128,7 @@ fn literal<'t>(text: &'t str, quote: char, out: &mut String) -> &'t str {
     rest
 }
 
-fn escaped(c: char) -> Option<char> {
+fn unescape_char(c: char) -> Option<char> {
     match c {
         '\\' | '"' | '\'' => Some(c),
         'n' => Some('\n'),

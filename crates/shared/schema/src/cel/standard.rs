@@ -11,7 +11,7 @@ use kube_cel::cel::extractors::{Arguments, This};
 use kube_cel::cel::objects::Opaque;
 use kube_cel::cel::{Context, ExecutionError, ResolveResult, Value};
 
-use super::conversions::unconvertible;
+use super::conversions::conversion_error;
 use super::{duration, printing};
 
 const DURATION: &str = "google.protobuf.Duration";
@@ -78,21 +78,21 @@ pub(super) fn register(context: &mut Context<'_>) {
     context.add_function("int", |value: Value| -> ResolveResult { to_int(value) });
     context.add_function("timestamp", |value: Value| -> ResolveResult { to_timestamp(value) });
     context.add_function("duration", |value: Value| -> ResolveResult { to_duration(value) });
-    part(context, "getFullYear", |time| time.year().into());
-    part(context, "getMonth", |time| i64::from(time.month()) - 1);
-    part(context, "getDayOfYear", |time| i64::from(time.day_of_year()) - 1);
-    part(context, "getDayOfMonth", |time| i64::from(time.day()) - 1);
-    part(context, "getDate", |time| time.day().into());
-    part(context, "getDayOfWeek", |time| time.weekday().to_sunday_zero_offset().into());
-    part(context, "getHours", |time| time.hour().into());
-    part(context, "getMinutes", |time| time.minute().into());
-    part(context, "getSeconds", |time| time.second().into());
-    part(context, "getMilliseconds", |time| time.millisecond().into());
+    register_time_accessor(context, "getFullYear", |time| time.year().into());
+    register_time_accessor(context, "getMonth", |time| i64::from(time.month()) - 1);
+    register_time_accessor(context, "getDayOfYear", |time| i64::from(time.day_of_year()) - 1);
+    register_time_accessor(context, "getDayOfMonth", |time| i64::from(time.day()) - 1);
+    register_time_accessor(context, "getDate", |time| time.day().into());
+    register_time_accessor(context, "getDayOfWeek", |time| time.weekday().to_sunday_zero_offset().into());
+    register_time_accessor(context, "getHours", |time| time.hour().into());
+    register_time_accessor(context, "getMinutes", |time| time.minute().into());
+    register_time_accessor(context, "getSeconds", |time| time.second().into());
+    register_time_accessor(context, "getMilliseconds", |time| time.millisecond().into());
 }
 
 /// Registers an accessor such as `getHours`. It returns a part of a timestamp, in UTC or a given zone, or a whole
 /// duration in that unit.
-fn part(context: &mut Context<'_>, name: &'static str, of: fn(&Zoned) -> i64) {
+fn register_time_accessor(context: &mut Context<'_>, name: &'static str, of: fn(&Zoned) -> i64) {
     context.add_function(name, move |This(this): This<Value>, Arguments(args): Arguments| -> ResolveResult {
         let failed = |why: &str| ExecutionError::function_error(name, why);
         let number = match (&this, &args[..]) {
@@ -103,10 +103,10 @@ fn part(context: &mut Context<'_>, name: &'static str, of: fn(&Zoned) -> i64) {
                 "getMilliseconds" => length.num_milliseconds(),
                 _ => return Err(ExecutionError::NoSuchOverload),
             },
-            (Value::Timestamp(_), []) => of(&instant(&this)?.to_zoned(TimeZone::UTC)),
+            (Value::Timestamp(_), []) => of(&as_timestamp(&this)?.to_zoned(TimeZone::UTC)),
             (Value::Timestamp(_), [Value::String(zone)]) => {
                 let zone = time_zone(zone).ok_or_else(|| failed(&format!("unknown time zone {zone}")))?;
-                of(&instant(&this)?.to_zoned(zone))
+                of(&as_timestamp(&this)?.to_zoned(zone))
             }
             _ => return Err(ExecutionError::NoSuchOverload),
         };
@@ -114,7 +114,7 @@ fn part(context: &mut Context<'_>, name: &'static str, of: fn(&Zoned) -> i64) {
     });
 }
 
-fn instant(value: &Value) -> Result<Timestamp, ExecutionError> {
+fn as_timestamp(value: &Value) -> Result<Timestamp, ExecutionError> {
     let Value::Timestamp(time) = value else { return Err(ExecutionError::NoSuchOverload) };
     let nanoseconds = i32::try_from(time.timestamp_subsec_nanos()).unwrap_or_default();
     Timestamp::new(time.timestamp(), nanoseconds)
@@ -147,7 +147,7 @@ fn to_duration(value: Value) -> ResolveResult {
         Value::Duration(_) => Ok(value),
         Value::String(text) => match duration::strict(text) {
             Some(nanoseconds) => duration::value(nanoseconds),
-            None => Err(unconvertible(DURATION)),
+            None => Err(conversion_error(DURATION)),
         },
         _ => Err(ExecutionError::NoSuchOverload),
     }
@@ -156,7 +156,7 @@ fn to_duration(value: Value) -> ResolveResult {
 fn to_bool(value: &Value) -> ResolveResult {
     match value {
         Value::Bool(_) => Ok(value.clone()),
-        Value::String(text) => gosyntax::boolean(text).map(Value::Bool).ok_or_else(|| unconvertible("bool")),
+        Value::String(text) => gosyntax::boolean(text).map(Value::Bool).ok_or_else(|| conversion_error("bool")),
         _ => Err(ExecutionError::NoSuchOverload),
     }
 }
@@ -164,10 +164,10 @@ fn to_bool(value: &Value) -> ResolveResult {
 pub(super) fn to_string(value: Value) -> ResolveResult {
     let text = match &value {
         Value::Bool(value) => value.to_string(),
-        Value::Float(number) => printing::double(*number),
+        Value::Float(number) => printing::format_double(*number),
         Value::Timestamp(time) => match Offset::from_seconds(time.offset().local_minus_utc()) {
-            Ok(offset) if offset != Offset::UTC => instant(&value)?.display_with_offset(offset).to_string(),
-            _ => instant(&value)?.to_string(),
+            Ok(offset) if offset != Offset::UTC => as_timestamp(&value)?.display_with_offset(offset).to_string(),
+            _ => as_timestamp(&value)?.to_string(),
         },
         Value::Duration(length) => {
             let whole = length.num_seconds();

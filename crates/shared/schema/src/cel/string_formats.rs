@@ -10,7 +10,7 @@ use regex::Regex;
 use crate::cel::duration;
 use crate::cel::url::Url;
 
-pub(crate) fn fits(format: &str, text: &str) -> bool {
+pub(crate) fn matches_format(format: &str, text: &str) -> bool {
     check_known_format(format, text).unwrap_or(true)
 }
 
@@ -30,7 +30,7 @@ fn check_known_format(format: &str, text: &str) -> Option<bool> {
         "password" => true,
         "datetime" => is_date_time(text),
         "date" => text.len() == 10 && text.parse::<jiff::civil::Date>().is_ok(),
-        "duration" => duration::lenient(text).is_some(),
+        "duration" => duration::parse_openapi_duration(text).is_some(),
         "uri" => text == "*" || Url::parse(text).is_some(),
         "ipv4" => is_ipv4(text) || (text.contains('.') && text.parse::<Ipv6Addr>().is_ok()),
         "ipv6" => text.parse::<Ipv6Addr>().is_ok(),
@@ -89,7 +89,7 @@ fn is_mac(text: &str) -> bool {
 fn is_date_time(text: &str) -> bool {
     static TIME: LazyLock<Regex> =
         LazyLock::new(|| pattern(r"(?-u)^([01]\d|2[0-3])(:[0-5]\d){2}([.,]\d+)?([zZ]|[+-]\d\d:\d\d)$"));
-    text.split_once(['T', 't']).is_some_and(|(date, time)| fits("date", date) && TIME.is_match(time))
+    text.split_once(['T', 't']).is_some_and(|(date, time)| matches_format("date", date) && TIME.is_match(time))
 }
 
 /// Allows Unicode letters. If there are several labels, the last must consist of two or more letters. Unlike upstream,
@@ -135,13 +135,13 @@ static PATTERNS: LazyLock<Vec<(&str, Regex)>> = LazyLock::new(|| {
 
 #[cfg(test)]
 mod tests {
-    use super::fits;
+    use super::matches_format;
 
     #[test]
     fn texts_of_their_formats() {
         let check = |format: &str, good: &[&str], bad: &[&str]| {
-            good.iter().for_each(|text| assert!(fits(format, text), "{format} {text}"));
-            bad.iter().for_each(|text| assert!(!fits(format, text), "{format} {text}"));
+            good.iter().for_each(|text| assert!(matches_format(format, text), "{format} {text}"));
+            bad.iter().for_each(|text| assert!(!matches_format(format, text), "{format} {text}"));
         };
         check("date-time", &["2026-01-01T00:00:00Z", "2026-01-01T00:00:00.5+02:00"], &["2026-01-01", "x"]);
         check("date", &["2026-01-01"], &["2026-13-01", "2026-01-01T00:00:00Z"]);

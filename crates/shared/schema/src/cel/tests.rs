@@ -25,7 +25,7 @@ fn variables() -> Variables {
 }
 
 fn check(text: &str, expected: Result<bool, &str>) {
-    let answer = Expression::compile(text, ALL).expect(text).holds(&variables());
+    let answer = Expression::compile(text, ALL).expect(text).evaluate_bool(&variables());
     assert_eq!(answer.map_err(|error| error.cause), expected.map_err(str::to_owned), "{text}");
 }
 
@@ -39,7 +39,8 @@ fn conditions() {
     check("oldObject == null || oldObject.spec == object.spec", Ok(true));
     check("object.?spec.?other.orValue(7) == 7", Ok(true));
     check("[1, 2].sum() == 3 && [1u].sum() == 1u", Ok(true));
-    let overflows = Expression::compile("[9223372036854775807, 1].sum() < 0", ALL).expect("known").holds(&variables());
+    let overflows =
+        Expression::compile("[9223372036854775807, 1].sum() < 0", ALL).expect("known").evaluate_bool(&variables());
     assert!(overflows.as_ref().is_err_and(|error| error.cause.to_lowercase().contains("overflow")), "{overflows:?}");
     check("quantity('1Gi').isGreaterThan(quantity('1Mi'))", Ok(true));
 }
@@ -133,7 +134,7 @@ fn what_has_no_answer_is_no_false() {
 #[test]
 fn an_evaluation_costs_no_more_than_it_may() {
     let check = |text: &str, affordable: bool| {
-        let answer = Expression::compile(text, ALL).expect("an expression").holds(&variables());
+        let answer = Expression::compile(text, ALL).expect("an expression").evaluate_bool(&variables());
         let expected = if affordable { Ok(true) } else { Err(budget::EXCEEDED.to_owned()) };
         assert_eq!(answer.map_err(|error| error.cause), expected, "{text}");
     };
@@ -178,7 +179,7 @@ fn what_is_large_is_paid_for_before_it_is_made() {
 #[test]
 fn evaluations_with_the_same_variables_share_a_budget() {
     let (variables, costly) = (variables(), Expression::compile("lists.range(100000000) == []", ALL).expect("known"));
-    let causes: Vec<_> = (0..11).map(|_| costly.holds(&variables).expect_err("too much").cause).collect();
+    let causes: Vec<_> = (0..11).map(|_| costly.evaluate_bool(&variables).expect_err("too much").cause).collect();
     assert_eq!(causes[9..], [budget::EXCEEDED, budget::EXHAUSTED]);
 }
 
@@ -241,7 +242,7 @@ fn selectors_of_devices() {
     variables.bind("device", &gpu);
     let check = |text: &str, expected: Result<bool, &str>| {
         let answer = Expression::compile(text, scope).map_err(|error| error.to_string());
-        let answer = answer.map(|expression| expression.holds(&variables).expect(text));
+        let answer = answer.map(|expression| expression.evaluate_bool(&variables).expect(text));
         assert_eq!(answer, expected.map_err(|error| format!("compilation failed: ERROR: {error}")), "{text}");
     };
     check("device.driver == 'gpu.example.com' && !device.allowMultipleAllocations", Ok(true));
@@ -261,7 +262,7 @@ fn variables_are_made_of_one_another() {
     define("replicas", "object.spec.replicas");
     define("twice", "variables.replicas * 2");
     define("broken", "object.spec.other");
-    let holds = |text: &str| Expression::compile(text, ALL).expect(text).holds(&variables);
+    let holds = |text: &str| Expression::compile(text, ALL).expect(text).evaluate_bool(&variables);
     assert_eq!(holds("variables.twice == 6"), Ok(true), "a variable that fails harms those who name it only");
     for text in
         ["variables.broken == 1", "!has(variables.broken)", "variables.?broken.orValue(true)", "'broken' in variables"]
@@ -273,7 +274,7 @@ fn variables_are_made_of_one_another() {
 
 #[test]
 fn objects_and_patches() {
-    let json = |text: &str| Expression::compile(text, ALL).expect(text).json(&variables()).expect(text);
+    let json = |text: &str| Expression::compile(text, ALL).expect(text).evaluate_json(&variables()).expect(text);
     assert_eq!(
         json(
             r#"Object{metadata: Object.metadata{annotations: {"by": object.metadata.name}}, spec: Object.spec{n: 1}}"#
@@ -288,7 +289,7 @@ fn objects_and_patches() {
 
 #[test]
 fn messages() {
-    let message = |text: &str| Expression::compile(text, ALL).expect(text).message(&variables());
+    let message = |text: &str| Expression::compile(text, ALL).expect(text).evaluate_message(&variables());
     assert_eq!(message("' is ' + string(object.spec.replicas)").as_deref(), Some("is 3"));
     assert_eq!(message("'wants more, got ' + object.spec.replicas"), None, "a string and a number");
     assert_eq!(message("'a\\nb'"), None);
@@ -303,9 +304,9 @@ fn authorization_checks() {
         error: None,
     };
     let written = Check { resource: "pods".to_owned(), namespace: "a".to_owned(), ..Check::default() };
-    variables.authorize(Arc::new(decide), written);
+    variables.bind_authorizer(Arc::new(decide), written);
     let check = |text: &str, expected: bool| {
-        assert_eq!(Expression::compile(text, ALL).expect(text).holds(&variables), Ok(expected), "{text}");
+        assert_eq!(Expression::compile(text, ALL).expect(text).evaluate_bool(&variables), Ok(expected), "{text}");
     };
     check("authorizer.requestResource.check('create').allowed()", true);
     check("authorizer.group('').resource('pods').namespace('a').check('create').allowed()", true);
@@ -315,7 +316,7 @@ fn authorization_checks() {
     check("authorizer.serviceAccount('n', 's').group('').resource('x').check('get').reason().contains('n')", true);
     for astray in ["authorizer", "authorizer.path('')", "authorizer.serviceAccount('N', 's').path('/')"] {
         let asked = Expression::compile(&format!("{astray}.check('get').allowed()"), ALL).expect("known names");
-        assert!(asked.holds(&variables).is_err(), "{astray}");
+        assert!(asked.evaluate_bool(&variables).is_err(), "{astray}");
     }
 }
 
@@ -345,7 +346,7 @@ fn the_deepest_expression_has_room() {
     let evaluate = || {
         for text in deepest.into_iter().chain([inner + " == 1"]) {
             if let Ok(expression) = Expression::compile(&text, ALL) {
-                let _ = expression.holds(&variables());
+                let _ = expression.evaluate_bool(&variables());
             }
         }
     };

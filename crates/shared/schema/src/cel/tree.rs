@@ -16,10 +16,10 @@ const DEVICE: &str = "device";
 const DEVICE_FIELDS: [&str; 4] = ["allowMultipleAllocations", "attributes", "capacity", "driver"];
 
 pub fn check(tree: &mut IdedExpr, scope: Scope) -> Result<(), String> {
-    Walk { scope, bound: Vec::new(), depth: 0 }.node(tree)
+    NameChecker { scope, bound: Vec::new(), depth: 0 }.node(tree)
 }
 
-struct Walk {
+struct NameChecker {
     scope: Scope,
     /// The variables of the enclosing comprehensions.
     bound: Vec<String>,
@@ -27,7 +27,7 @@ struct Walk {
     depth: usize,
 }
 
-impl Walk {
+impl NameChecker {
     fn node(&mut self, node: &mut IdedExpr) -> Result<(), String> {
         if self.depth > size::MAX_DEPTH {
             return Err(size::too_deep());
@@ -82,7 +82,7 @@ impl Walk {
     }
 
     fn select(&mut self, select: SelectExpr) -> Result<Expr, String> {
-        if let Some(name) = dotted(&select).filter(|name| standard::is_type(name)) {
+        if let Some(name) = dotted_name(&select).filter(|name| standard::is_type(name)) {
             return Ok(Expr::Ident(name));
         }
         let mut operand = *select.operand;
@@ -109,19 +109,19 @@ impl Walk {
         };
         // In `ips.all(ip, ip.isCanonical(ip))`, the function namespace takes precedence over the variable.
         let is_namespace = |name: &String| {
-            !self.is_declared(name) || (!standard::is_type(name) && exists(Some(name), &call.func_name))
+            !self.is_declared(name) || (!standard::is_type(name) && function_exists(Some(name), &call.func_name))
         };
         let namespace = call.target.as_deref().and_then(named).filter(is_namespace);
         match (&namespace, &mut call.target) {
             // This is a call in a function namespace, such as `sets.contains(a, b)`.
-            (Some(namespace), _) if !exists(Some(namespace.as_str()), &call.func_name) => {
+            (Some(namespace), _) if !function_exists(Some(namespace.as_str()), &call.func_name) => {
                 return Err(undeclared(namespace));
             }
             (Some(namespace), _) => (call.func_name, call.target) = (format!("{namespace}.{}", call.func_name), None),
             (None, Some(target)) => self.node(target)?,
             (None, None) => {}
         }
-        if namespace.is_none() && !is_operator(&call.func_name) && !exists(None, &call.func_name) {
+        if namespace.is_none() && !is_operator(&call.func_name) && !function_exists(None, &call.func_name) {
             return Err(undeclared(&call.func_name));
         }
         call.args.iter_mut().try_for_each(|arg| self.node(arg))?;
@@ -188,10 +188,10 @@ pub(super) fn undeclared(name: &str) -> String {
 }
 
 /// Returns the dotted name of a selection, because a type such as `google.protobuf.Duration` parses as one.
-fn dotted(select: &SelectExpr) -> Option<String> {
+fn dotted_name(select: &SelectExpr) -> Option<String> {
     match &select.operand.expr {
         Expr::Ident(first) => Some(format!("{first}.{}", select.field)),
-        Expr::Select(before) => Some(format!("{}.{}", dotted(before)?, select.field)),
+        Expr::Select(before) => Some(format!("{}.{}", dotted_name(before)?, select.field)),
         _ => None,
     }
 }
@@ -201,10 +201,10 @@ fn is_operator(name: &str) -> bool {
 }
 
 /// Returns whether a function exists. The library cannot list its functions, so this calls it and inspects the error.
-pub(super) fn exists(namespace: Option<&str>, name: &str) -> bool {
+pub(super) fn function_exists(namespace: Option<&str>, name: &str) -> bool {
     let target = namespace.map(|namespace| Box::new(IdedExpr { id: 0, expr: Expr::Ident(namespace.to_owned()) }));
     let call = CallExpr { func_name: name.to_owned(), target, args: Vec::new() };
     let result = Value::resolve(&IdedExpr { id: 0, expr: Expr::Call(call) }, functions());
-    (namespace.is_none() && calls::OWN.contains(&name))
+    (namespace.is_none() && calls::LOCAL_FUNCTIONS.contains(&name))
         || !matches!(result, Err(ExecutionError::UndeclaredReference(_)))
 }

@@ -32,16 +32,16 @@ pub(super) enum Type<'n> {
     Plain(&'static str),
     /// A list, a map or an optional, with the types that it holds.
     Of(&'static str, Vec<Type<'n>>),
-    Object(Fields<'n>),
+    Object(FieldSource<'n>),
 }
 
 #[derive(Clone, Copy, Debug)]
-pub(super) enum Fields<'n> {
+pub(super) enum FieldSource<'n> {
     Model(&'n Node),
     Schema(&'n JSONSchemaProps),
 }
 
-impl<'n> Fields<'n> {
+impl<'n> FieldSource<'n> {
     /// Returns the type of a field. Reserved words can be escaped with underscores.
     pub fn get(self, name: &str) -> Option<Type<'n>> {
         match self {
@@ -81,8 +81,8 @@ impl fmt::Display for Type<'_> {
                 let name = if *name == OPTIONAL { "optional_type" } else { name };
                 write!(f, "{name}({})", listed(parts))
             }
-            Self::Object(Fields::Schema(_)) => f.write_str("object"),
-            Self::Object(Fields::Model(node)) => {
+            Self::Object(FieldSource::Schema(_)) => f.write_str("object"),
+            Self::Object(FieldSource::Model(node)) => {
                 f.write_str(node.definition().map_or("object", |definition| definition.go_name()))
             }
         }
@@ -95,7 +95,7 @@ impl<'n> Type<'n> {
             Shape::Any | Shape::Ref(_) => Self::Unknown,
             Shape::List(of) => Self::list(Self::of(of)),
             Shape::Map(of) => Self::Of(MAP, vec![STRING, Self::of(of)]),
-            Shape::Object(_) => Self::Object(Fields::Model(node)),
+            Shape::Object(_) => Self::Object(FieldSource::Model(node)),
             Shape::Scalar(scalar) => match scalar {
                 Scalar::String => STRING,
                 Scalar::Bytes => Self::Plain("bytes"),
@@ -117,7 +117,7 @@ impl<'n> Type<'n> {
             },
             ("object", _) => match &schema.additional_properties {
                 Some(JSONSchemaPropsOrBool::Schema(values)) => Self::Of(MAP, vec![STRING, Self::of_schema(values)]),
-                _ => Self::Object(Fields::Schema(schema)),
+                _ => Self::Object(FieldSource::Schema(schema)),
             },
             ("string", "byte") => Self::Plain("bytes"),
             ("string", "date" | "date-time") => Self::Plain(TIMESTAMP),
@@ -140,11 +140,13 @@ impl<'n> Type<'n> {
     }
 
     /// Returns whether a value could have both types.
-    pub fn fits(&self, other: &Self) -> bool {
+    pub fn is_compatible_with(&self, other: &Self) -> bool {
         match (self, other) {
             (Self::Dyn | Self::Unknown, _) | (_, Self::Dyn | Self::Unknown) => true,
             (Self::Null, other) | (other, Self::Null) => other.is_nullable(),
-            (Self::Of(a, these), Self::Of(b, those)) => a == b && these.iter().zip(those).all(|(a, b)| a.fits(b)),
+            (Self::Of(a, these), Self::Of(b, those)) => {
+                a == b && these.iter().zip(those).all(|(a, b)| a.is_compatible_with(b))
+            }
             _ => self.may_equal(other),
         }
     }
@@ -152,7 +154,7 @@ impl<'n> Type<'n> {
     /// Returns whether the types could be identical. Objects at different paths of a schema never are.
     pub fn may_equal(&self, other: &Self) -> bool {
         match (self, other) {
-            (Self::Object(Fields::Schema(a)), Self::Object(Fields::Schema(b))) => std::ptr::eq(*a, *b),
+            (Self::Object(FieldSource::Schema(a)), Self::Object(FieldSource::Schema(b))) => std::ptr::eq(*a, *b),
             (Self::Plain(a), Self::Plain(b)) => a == b,
             (Self::Of(a, these), Self::Of(b, those)) => a == b && these.iter().zip(those).all(|(a, b)| a.may_equal(b)),
             (Self::Unknown, _) | (_, Self::Unknown) => true,
@@ -161,12 +163,12 @@ impl<'n> Type<'n> {
     }
 
     /// Returns the type of a value that has either type.
-    pub fn or(&self, other: &Self) -> Self {
+    pub fn union_with(&self, other: &Self) -> Self {
         match (self, other) {
             (Self::Unknown, _) | (_, Self::Unknown) => Self::Unknown,
             (Self::Dyn, _) | (_, Self::Dyn) => Self::Dyn,
             (Self::Of(a, these), Self::Of(b, those)) if a == b => {
-                Self::Of(a, these.iter().zip(those).map(|(a, b)| a.or(b)).collect())
+                Self::Of(a, these.iter().zip(those).map(|(a, b)| a.union_with(b)).collect())
             }
             _ if self.may_equal(other) || matches!(other, Self::Null) => self.clone(),
             _ => Self::Unknown,
@@ -174,11 +176,11 @@ impl<'n> Type<'n> {
     }
 
     /// Returns the type as a policy variable, which keeps only types that a schema can describe.
-    pub fn of_variable(&self) -> Self {
+    pub fn as_policy_variable(&self) -> Self {
         match self {
             Self::Of(OPTIONAL, _) | Self::Plain("type") => Self::Dyn,
             Self::Plain(name) if name.contains('.') => Self::Dyn,
-            Self::Of(name, parts) => Self::Of(name, parts.iter().map(Self::of_variable).collect()),
+            Self::Of(name, parts) => Self::Of(name, parts.iter().map(Self::as_policy_variable).collect()),
             _ => self.clone(),
         }
     }

@@ -70,15 +70,15 @@ pub(super) fn register(context: &mut Context<'_>) {
         let why = || format!("URL parse error during conversion from string: parse {text:?}: invalid URI for request");
         Ok(Value::Opaque(Arc::new(Url::parse(&text).ok_or_else(|| eval_error(why()))?)))
     });
-    part(context, "getScheme", |url| url.scheme.as_str().into());
-    part(context, "getHost", |url| url.host.as_str().into());
-    part(context, "getHostname", |url| name_and_port(&url.host).unwrap_or_default().0.into());
-    part(context, "getPort", |url| name_and_port(&url.host).unwrap_or_default().1.into());
-    part(context, "getEscapedPath", |url| url.escaped_path().into());
-    part(context, "getQuery", |url| url.parameters().into());
+    register_accessor(context, "getScheme", |url| url.scheme.as_str().into());
+    register_accessor(context, "getHost", |url| url.host.as_str().into());
+    register_accessor(context, "getHostname", |url| name_and_port(&url.host).unwrap_or_default().0.into());
+    register_accessor(context, "getPort", |url| name_and_port(&url.host).unwrap_or_default().1.into());
+    register_accessor(context, "getEscapedPath", |url| url.escaped_path().into());
+    register_accessor(context, "getQuery", |url| url.parameters().into());
 }
 
-fn part(context: &mut Context<'_>, name: &str, of: fn(&Url) -> Value) {
+fn register_accessor(context: &mut Context<'_>, name: &str, of: fn(&Url) -> Value) {
     context.add_function(name, move |This(this): This<Arc<dyn Opaque>>| -> ResolveResult {
         this.downcast_ref().map(of).ok_or(ExecutionError::NoSuchOverload)
     });

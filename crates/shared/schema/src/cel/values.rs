@@ -56,7 +56,7 @@ pub fn as_optional(value: &Value) -> Option<&OptionalValue> {
     }
 }
 
-pub fn present(optional: &Value) -> Result<Option<Value>, ExecutionError> {
+pub fn optional_content(optional: &Value) -> Result<Option<Value>, ExecutionError> {
     Ok(as_optional(optional).ok_or(ExecutionError::NoSuchOverload)?.value().cloned())
 }
 

@@ -6,7 +6,7 @@ use api::ErrorList;
 use api::field::{Error, Path};
 use serde_json::{Map, Value};
 
-use super::compiled::{AdditionalProperties, Checks, Limit, Range, Subschema};
+use super::compiled::{AdditionalProperties, Limit, Range, Subschema, ValueConstraints};
 use super::{embedded, ratcheting};
 use crate::cel::string_formats;
 
@@ -21,7 +21,7 @@ pub(super) fn check(value: &Value, old: Option<&Value>, subschema: &Subschema, p
 
 /// Checks a value on its own. Messages name fields relative to it, and the errors' paths begin with `parent`.
 pub(super) fn check_below(value: &Value, old: Option<&Value>, subschema: &Subschema, parent: &Path) -> ErrorList {
-    let mut errors = under(parent, &check(value, old, subschema, ""));
+    let mut errors = prefix_paths(parent, &check(value, old, subschema, ""));
     if subschema.embedded && value.is_object() && Some(value) != old {
         errors.extend(embedded::check(value, parent));
     }
@@ -29,7 +29,7 @@ pub(super) fn check_below(value: &Value, old: Option<&Value>, subschema: &Subsch
 }
 
 /// Returns the errors with `parent` prepended to their paths.
-pub(super) fn under(parent: &Path, errors: &ErrorList) -> ErrorList {
+pub(super) fn prefix_paths(parent: &Path, errors: &ErrorList) -> ErrorList {
     let prefixed = |mut error: Error| {
         error.path = if error.path.as_str().is_empty() { parent.clone() } else { parent.child(error.path.as_str()) };
         error
@@ -51,28 +51,28 @@ fn check_value(value: &Value, old: Option<&Value>, subschema: &Subschema, path: 
     if !subschema.types.is_empty() && !subschema.types.iter().any(|wanted| has_type(value, wanted)) {
         errors.push(wrong_type(path, &subschema.types.join(","), type_name(value)));
     }
-    junctors(value, checks, path, errors);
+    check_junctors(value, checks, path, errors);
     match value {
-        Value::String(text) => string(text, checks, path, errors),
+        Value::String(text) => check_string(text, checks, path, errors),
         Value::Number(number) => {
             let number = number.as_f64().unwrap_or_default();
             check_format_range(number, subschema, path, errors);
-            limits(value, number, checks, path, errors);
+            check_number_limits(value, number, checks, path, errors);
         }
-        Value::Array(items) => list(items, old, subschema, path, errors),
+        Value::Array(items) => check_list(items, old, subschema, path, errors),
         Value::Object(members) => {
             // The root object's metadata is validated elsewhere, like that of any kind.
             if subschema.embedded && !path.is_empty() {
                 errors.extend(embedded::check(value, &Path::new(path)));
             }
-            object(members, old, subschema, path, errors);
+            check_object(members, old, subschema, path, errors);
         }
         Value::Null | Value::Bool(_) => {}
     }
     check_enum(value, checks, path, errors);
 }
 
-fn check_enum(value: &Value, checks: &Checks, path: &str, errors: &mut ErrorList) {
+fn check_enum(value: &Value, checks: &ValueConstraints, path: &str, errors: &mut ErrorList) {
     if !checks.allowed.is_empty() && !checks.allowed.contains(value) {
         let text = |value: &Value| value.as_str().map_or_else(|| value.to_string(), str::to_owned);
         let allowed: Vec<String> = checks.allowed.iter().map(text).collect();
@@ -81,8 +81,8 @@ fn check_enum(value: &Value, checks: &Checks, path: &str, errors: &mut ErrorList
     }
 }
 
-fn list(items: &[Value], old: Option<&Value>, subschema: &Subschema, path: &str, errors: &mut ErrorList) {
-    sizes(items.len(), &subschema.checks.items, "items", path, errors);
+fn check_list(items: &[Value], old: Option<&Value>, subschema: &Subschema, path: &str, errors: &mut ErrorList) {
+    check_size(items.len(), &subschema.checks.items, "items", path, errors);
     let Some(of) = &subschema.items else { return };
     for (at, (item, old)) in items.iter().zip(ratcheting::of_items(items, old, subschema)).enumerate() {
         errors.extend(check(item, old, of, &format!("{path}[{at}]")));
@@ -92,14 +92,14 @@ fn list(items: &[Value], old: Option<&Value>, subschema: &Subschema, path: &str,
     }
 }
 
-fn object(
+fn check_object(
     members: &Map<String, Value>,
     old: Option<&Value>,
     subschema: &Subschema,
     path: &str,
     errors: &mut ErrorList,
 ) {
-    sizes(members.len(), &subschema.checks.properties, "properties", path, errors);
+    check_size(members.len(), &subschema.checks.properties, "properties", path, errors);
     for name in subschema.checks.required.iter().filter(|name| !members.contains_key(*name)) {
         errors.push(Error::required(&Path::new(&join(path, name)), ""));
     }
@@ -148,7 +148,7 @@ fn type_name(value: &Value) -> &'static str {
     }
 }
 
-fn string(text: &str, checks: &Checks, path: &str, errors: &mut ErrorList) {
+fn check_string(text: &str, checks: &ValueConstraints, path: &str, errors: &mut ErrorList) {
     let length = i64::try_from(text.chars().count()).unwrap_or(i64::MAX);
     let value = Value::from(text);
     if let Some(max) = checks.length.max.filter(|max| length > *max) {
@@ -158,7 +158,7 @@ fn string(text: &str, checks: &Checks, path: &str, errors: &mut ErrorList) {
     } else if let Some(pattern) = checks.pattern.as_ref().filter(|pattern| !pattern.is_match(text)) {
         errors.push(invalid(path, &value, &format!("should match '{pattern}'")));
     }
-    if !string_formats::fits(&checks.format, text) {
+    if !string_formats::matches_format(&checks.format, text) {
         errors.push(wrong_type(path, &checks.format, text));
     }
 }
@@ -178,13 +178,13 @@ fn check_format_range(number: f64, subschema: &Subschema, path: &str, errors: &m
     }
 }
 
-fn limits(value: &Value, number: f64, checks: &Checks, path: &str, errors: &mut ErrorList) {
+fn check_number_limits(value: &Value, number: f64, checks: &ValueConstraints, path: &str, errors: &mut ErrorList) {
     if let Some(factor) = checks.multiple_of.filter(|factor| *factor > 0.0 && !is_multiple(value, *factor)) {
         errors.push(invalid(path, value, &format!("should be a multiple of {factor}")));
     }
     if let Some(factor) = checks.multiple_of.filter(|factor| *factor <= 0.0) {
         let why = format!("factor MultipleOf declared for {path} must be positive: {factor}");
-        errors.push(Error::invalid_shown(&Path::new(path), &factor.to_string(), &why));
+        errors.push(Error::invalid_json(&Path::new(path), &factor.to_string(), &why));
     }
     let or_equal = |exclusive: bool| if exclusive { "" } else { " or equal to" };
     // Distinct large integers can be equal as floats.
@@ -212,7 +212,7 @@ fn is_multiple(value: &Value, factor: f64) -> bool {
     (times - times.round()).abs() <= times.abs() * 1e-9
 }
 
-fn sizes(size: usize, range: &Range<i64>, unit: &str, path: &str, errors: &mut ErrorList) {
+fn check_size(size: usize, range: &Range<i64>, unit: &str, path: &str, errors: &mut ErrorList) {
     let count = i64::try_from(size).unwrap_or(i64::MAX);
     if let Some(max) = range.max.filter(|max| count > *max) {
         errors.push(Error::too_many(&Path::new(path), size, usize::try_from(max).unwrap_or(0)));
@@ -223,7 +223,7 @@ fn sizes(size: usize, range: &Range<i64>, unit: &str, path: &str, errors: &mut E
 }
 
 /// Checks `allOf`, `anyOf`, `oneOf` and `not`. On failure, it also reports the errors of the closest alternative.
-fn junctors(value: &Value, checks: &Checks, path: &str, errors: &mut ErrorList) {
+fn check_junctors(value: &Value, checks: &ValueConstraints, path: &str, errors: &mut ErrorList) {
     let results = |subschemas: &[Subschema]| {
         subschemas.iter().map(|subschema| check(value, None, subschema, path)).collect::<Vec<_>>()
     };
@@ -238,7 +238,7 @@ fn junctors(value: &Value, checks: &Checks, path: &str, errors: &mut ErrorList) 
     let any = results(&checks.any_of);
     if !any.is_empty() && !any.iter().any(ErrorList::is_empty) {
         errors.push(reject("must validate at least one schema (anyOf)".to_owned()));
-        errors.extend(closest(value, &checks.any_of, any));
+        errors.extend(closest_alternative_errors(value, &checks.any_of, any));
     }
     let one = results(&checks.one_of);
     let valid = one.iter().filter(|found| found.is_empty()).count();
@@ -246,7 +246,7 @@ fn junctors(value: &Value, checks: &Checks, path: &str, errors: &mut ErrorList) 
         let found = if valid == 0 { "none valid".to_owned() } else { format!("{valid} valid alternatives") };
         errors.push(reject(format!("must validate one and only one schema (oneOf). Found {found}")));
         if valid == 0 {
-            errors.extend(closest(value, &checks.one_of, one));
+            errors.extend(closest_alternative_errors(value, &checks.one_of, one));
         }
     }
     if checks.not.as_ref().is_some_and(|not| check(value, None, not, path).is_empty()) {
@@ -255,7 +255,7 @@ fn junctors(value: &Value, checks: &Checks, path: &str, errors: &mut ErrorList) 
 }
 
 /// The errors of the first alternative that describes most of the value.
-fn closest(value: &Value, alternatives: &[Subschema], results: Vec<ErrorList>) -> ErrorList {
+fn closest_alternative_errors(value: &Value, alternatives: &[Subschema], results: Vec<ErrorList>) -> ErrorList {
     let best = alternatives.iter().zip(results).rev().max_by_key(|(subschema, _)| described(value, subschema));
     best.map(|(_, errors)| errors).unwrap_or_default()
 }

@@ -31,8 +31,8 @@ pub(super) struct Subschema {
     pub properties: Properties,
     pub others: AdditionalProperties,
     pub items: Option<Box<Subschema>>,
-    pub list: List,
-    pub checks: Arc<Checks>,
+    pub list: ListSemantics,
+    pub checks: Arc<ValueConstraints>,
     pub rules: Box<[Rule]>,
 }
 
@@ -77,13 +77,13 @@ impl Properties {
 }
 
 #[derive(Clone, Debug, Default)]
-pub(super) struct Shared {
+pub(super) struct SharedSchemaParts {
     types: BTreeMap<Vec<String>, Arc<[String]>>,
     patterns: BTreeMap<String, Pattern>,
-    no_checks: Arc<Checks>,
+    no_checks: Arc<ValueConstraints>,
 }
 
-impl Shared {
+impl SharedSchemaParts {
     fn types(&mut self, schema: &JSONSchemaProps) -> Arc<[String]> {
         self.types.entry(types(schema)).or_insert_with_key(|types| types[..].into()).clone()
     }
@@ -97,14 +97,14 @@ impl Shared {
         Ok(pattern)
     }
 
-    fn checks(&self, checks: Checks) -> Arc<Checks> {
+    fn checks(&self, checks: ValueConstraints) -> Arc<ValueConstraints> {
         if checks.is_empty() { self.no_checks.clone() } else { Arc::new(checks) }
     }
 }
 
 /// The state of compiling one schema.
 struct Compiler<'a, 's> {
-    shared: &'s mut Shared,
+    shared: &'s mut SharedSchemaParts,
     repeats: SchemaCache<'a, Properties>,
 }
 
@@ -120,7 +120,7 @@ pub(super) enum AdditionalProperties {
 
 /// `x-kubernetes-list-type`, with the keys of a map.
 #[derive(Debug, Default)]
-pub(super) enum List {
+pub(super) enum ListSemantics {
     #[default]
     Atomic,
     Set,
@@ -128,7 +128,7 @@ pub(super) enum List {
 }
 
 #[derive(Debug, Default)]
-pub(super) struct Checks {
+pub(super) struct ValueConstraints {
     pub format: String,
     pub pattern: Option<Pattern>,
     pub length: Range<i64>,
@@ -159,7 +159,7 @@ pub(super) struct Limit {
 
 impl Subschema {
     /// Compiles the schema of a whole resource. It compiles only the patterns that `shared` lacks, and adds them.
-    pub fn root(schema: &JSONSchemaProps, shared: &mut Shared) -> Result<Self, BadSchema> {
+    pub fn root(schema: &JSONSchemaProps, shared: &mut SharedSchemaParts) -> Result<Self, BadSchema> {
         Ok(Self { embedded: true, ..Self::new(schema, "", &mut Compiler { shared, repeats: SchemaCache::default() })? })
     }
 
@@ -179,7 +179,7 @@ impl Subschema {
             Some(JSONSchemaPropsOrArray::Schemas(_)) | None => None,
         };
         let properties = Properties::new(schema, path, compiler)?;
-        let checks = Checks::new(schema, path, compiler)?;
+        let checks = ValueConstraints::new(schema, path, compiler)?;
         let is = |flag: Option<bool>| flag == Some(true);
         Ok(Self {
             types: compiler.shared.types(schema),
@@ -191,9 +191,9 @@ impl Subschema {
             others,
             items,
             list: match schema.x_kubernetes_list_type.as_deref() {
-                Some("set") => List::Set,
-                Some("map") => List::Map(schema.x_kubernetes_list_map_keys.clone().unwrap_or_default().into()),
-                _ => List::Atomic,
+                Some("set") => ListSemantics::Set,
+                Some("map") => ListSemantics::Map(schema.x_kubernetes_list_map_keys.clone().unwrap_or_default().into()),
+                _ => ListSemantics::Atomic,
             },
             checks: compiler.shared.checks(checks),
             rules: schema.x_kubernetes_validations.iter().flatten().map(Rule::new).collect(),
@@ -240,7 +240,7 @@ fn types(schema: &JSONSchemaProps) -> Vec<String> {
     schema.type_.iter().filter(|name| !name.is_empty()).cloned().collect()
 }
 
-impl Checks {
+impl ValueConstraints {
     fn is_empty(&self) -> bool {
         // The pattern names every field, so that the compiler reports a new check that is left out here.
         let Self {

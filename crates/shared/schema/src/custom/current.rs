@@ -61,7 +61,11 @@ mod tests {
                 json!({"unknown": item}),
             ] {
                 object["metadata"] = json!({"name": "a", "generation": 1});
-                assert_eq!(custom.is_current(&object), custom.refreshed(&object) == object, "{object}");
+                assert_eq!(
+                    custom.is_pruned_and_defaulted(&object),
+                    custom.prune_and_default(&object) == object,
+                    "{object}"
+                );
             }
         }
     }

@@ -23,7 +23,7 @@ pub(super) struct DefaultValue {
 
 impl DefaultValue {
     pub fn new(value: &Value) -> Self {
-        Self { value: value.clone(), bytes: value.to_string().len().max(VALUE_BYTES * count(value)) }
+        Self { value: value.clone(), bytes: value.to_string().len().max(VALUE_BYTES * count_values(value)) }
     }
 
     fn copy(&self, name: &str, bytes_left: &mut usize) -> Result<Value, TooManyDefaults> {
@@ -32,15 +32,15 @@ impl DefaultValue {
     }
 }
 
-fn count(value: &Value) -> usize {
+fn count_values(value: &Value) -> usize {
     match value {
-        Value::Object(members) => 1 + members.values().map(count).sum::<usize>(),
-        Value::Array(items) => 1 + items.iter().map(count).sum::<usize>(),
+        Value::Object(members) => 1 + members.values().map(count_values).sum::<usize>(),
+        Value::Array(items) => 1 + items.iter().map(count_values).sum::<usize>(),
         _ => 1,
     }
 }
 
-pub(super) fn fill(object: &mut Value, root: &Subschema) -> Result<(), TooManyDefaults> {
+pub(super) fn apply_defaults(object: &mut Value, root: &Subschema) -> Result<(), TooManyDefaults> {
     let mut bytes_left = MAX_FILLED_BYTES;
     fill_below(object, root, &mut bytes_left)
 }

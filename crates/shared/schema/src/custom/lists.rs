@@ -6,7 +6,7 @@ use api::ErrorList;
 use api::field::{Error, Path};
 use serde_json::{Map, Value};
 
-use super::compiled::{List, Subschema};
+use super::compiled::{ListSemantics, Subschema};
 
 pub(super) fn check(value: &Value, subschema: &Subschema, path: &Path) -> ErrorList {
     let mut errors = ErrorList::new();
@@ -19,7 +19,7 @@ pub(super) fn check(value: &Value, subschema: &Subschema, path: &Path) -> ErrorL
             }
         }
         Value::Array(items) => {
-            errors.extend(repeated(items, subschema, path));
+            errors.extend(duplicate_errors(items, subschema, path));
             if let Some(of) = &subschema.items {
                 items.iter().enumerate().for_each(|(i, item)| errors.extend(check(item, of, &path.index(i))));
             }
@@ -30,18 +30,18 @@ pub(super) fn check(value: &Value, subschema: &Subschema, path: &Path) -> ErrorL
 }
 
 /// Returns the value that identifies an item: its keys, or in a set the item itself.
-pub(super) fn identity(item: &Value, list: &List) -> Value {
-    let List::Map(keys) = list else { return item.clone() };
+pub(super) fn identity(item: &Value, list: &ListSemantics) -> Value {
+    let ListSemantics::Map(keys) = list else { return item.clone() };
     let key = |name: &String| Some((name.clone(), item.get(name)?.clone()));
     Value::Object(keys.iter().filter_map(key).collect::<Map<_, _>>())
 }
 
-fn repeated(items: &[Value], subschema: &Subschema, path: &Path) -> ErrorList {
-    if matches!(subschema.list, List::Atomic) {
+fn duplicate_errors(items: &[Value], subschema: &Subschema, path: &Path) -> ErrorList {
+    if matches!(subschema.list, ListSemantics::Atomic) {
         return ErrorList::new();
     }
     let stray = items.iter().position(|item| !item.is_object() && !item.is_null());
-    if let (List::Map(_), Some(at)) = (&subschema.list, stray) {
+    if let (ListSemantics::Map(_), Some(at)) = (&subschema.list, stray) {
         let why = "must be an object for an array of list-type map";
         return ErrorList::from_iter([Error::invalid(&path.index(at), items[at].clone(), why)]);
     }

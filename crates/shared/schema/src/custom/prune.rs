@@ -38,7 +38,7 @@ fn walk(value: &mut Value, subschema: Option<&Subschema>, inherits_preserve: boo
                 return true;
             }
             let path = checks::join(path, name);
-            let kept = keep(name, member, subschema, preserves, &path, pruned);
+            let kept = should_keep_field(name, member, subschema, preserves, &path, pruned);
             if !kept && pruned.unknown.len() < MAX_WARNINGS {
                 pruned.unknown.push(format!("unknown field {path:?}"));
             }
@@ -58,7 +58,7 @@ fn walk(value: &mut Value, subschema: Option<&Subschema>, inherits_preserve: boo
     }
 }
 
-fn keep(
+fn should_keep_field(
     name: &str,
     member: &mut Value,
     subschema: Option<&Subschema>,

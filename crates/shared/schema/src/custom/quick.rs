@@ -9,7 +9,7 @@ const MAX_OBJECT_BYTES: usize = 8 << 10;
 const VALUE_BYTES: usize = 16;
 /// The limit on the subschemas of `allOf`, `anyOf`, `oneOf` and `not` in a whole schema.
 const MAX_BRANCHES: usize = 256;
-const MAX_NAMES: usize = 256;
+const MAX_CHECKS_PER_SUBSCHEMA: usize = 256;
 
 /// Whether an object is small. Validation does not read `managedFields`.
 pub(super) fn is_small(object: &Value) -> bool {
@@ -35,7 +35,7 @@ pub(super) fn is_simple(root: &Subschema) -> bool {
             .extend(checks.all_of.iter().chain(&checks.any_of).chain(&checks.one_of).chain(checks.not.as_deref()));
         branches += subschemas.len() - before;
         if branches > MAX_BRANCHES
-            || checks.allowed.len() + checks.required.len() + subschema.rules.len() > MAX_NAMES
+            || checks.allowed.len() + checks.required.len() + subschema.rules.len() > MAX_CHECKS_PER_SUBSCHEMA
             || checks.pattern.as_ref().is_some_and(|pattern| !pattern.is_small())
         {
             return false;

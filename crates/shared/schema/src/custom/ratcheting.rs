@@ -8,12 +8,12 @@ use std::collections::HashMap;
 
 use serde_json::Value;
 
-use super::compiled::{List, Subschema};
+use super::compiled::{ListSemantics, Subschema};
 use super::lists::identity;
 
 /// Returns the old version of each item.
 pub(super) fn of_items<'a>(items: &[Value], old: Option<&'a Value>, list: &Subschema) -> Vec<Option<&'a Value>> {
-    let (List::Map(_), Some(Value::Array(old))) = (&list.list, old) else { return vec![None; items.len()] };
+    let (ListSemantics::Map(_), Some(Value::Array(old))) = (&list.list, old) else { return vec![None; items.len()] };
     let key = |item: &Value| identity(item, &list.list).to_string();
     let old: HashMap<String, &Value> = old.iter().rev().map(|item| (key(item), item)).collect();
     items.iter().map(|item| old.get(&key(item)).copied()).collect()

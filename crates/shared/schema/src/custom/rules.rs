@@ -13,7 +13,7 @@ use serde_json::Value;
 use super::compiled::{AdditionalProperties, Subschema};
 use super::{ratcheting, typed};
 use crate::cel::budget::{EXCEEDED, EXHAUSTED};
-use crate::cel::shapes::Shapes;
+use crate::cel::shapes::SchemaHints;
 use crate::cel::{Expression, Scope, Variables, values};
 
 pub(super) const SCOPE: Scope = Scope {
@@ -32,11 +32,11 @@ const UNTYPED: &str = "rule compiler initialization error: failed to convert to 
 pub(super) struct Rule {
     given: ValidationRule,
     /// The rule is parsed on first use, because parsing is slow and most rules are for fields that no object has.
-    parsed: OnceLock<Box<Parsed>>,
+    parsed: OnceLock<Box<ParsedRule>>,
 }
 
 #[derive(Debug)]
-struct Parsed {
+struct ParsedRule {
     rule: Result<Expression, String>,
     message: Option<Expression>,
     /// Whether the rule uses `oldSelf`.
@@ -59,14 +59,14 @@ pub(super) enum Effort {
 }
 
 pub(super) fn check(effort: Effort, value: &Value, old: Option<&Value>, subschema: &Subschema) -> RuleErrors {
-    let names = if effort == Effort::Quick { Variables::quick() } else { Variables::default() };
-    let mut walk = Walk { effort, names, ..Walk::default() };
-    walk.visit(Subject { value, old, subschema, path: &Path::default(), unchanged: false }, None);
+    let names = if effort == Effort::Quick { Variables::with_small_budget() } else { Variables::default() };
+    let mut walk = RuleEvaluator { effort, names, ..RuleEvaluator::default() };
+    walk.visit(ValueUnderValidation { value, old, subschema, path: &Path::default(), unchanged: false }, None);
     RuleErrors { errors: walk.errors, ratcheted: walk.ratcheted }
 }
 
 #[derive(Clone, Copy)]
-struct Subject<'a> {
+struct ValueUnderValidation<'a> {
     value: &'a Value,
     old: Option<&'a Value>,
     subschema: &'a Subschema,
@@ -76,7 +76,7 @@ struct Subject<'a> {
 }
 
 #[derive(Default)]
-struct Walk {
+struct RuleEvaluator {
     effort: Effort,
     names: Variables,
     errors: ErrorList,
@@ -84,20 +84,20 @@ struct Walk {
     out_of_budget: bool,
 }
 
-impl Walk {
+impl RuleEvaluator {
     /// `converted` is the value in CEL's form, if a rule further up has needed it.
-    fn visit(&mut self, subject: Subject<'_>, mut converted: Option<Cel>) {
-        let Subject { value, old, subschema, path, unchanged } = subject;
+    fn visit(&mut self, subject: ValueUnderValidation<'_>, mut converted: Option<Cel>) {
+        let ValueUnderValidation { value, old, subschema, path, unchanged } = subject;
         if value.is_null() || self.out_of_budget {
             return;
         }
         let unchanged = unchanged || ratcheting::is_unchanged(value, old, subschema);
         if !subschema.rules.is_empty() {
             let now = converted.get_or_insert_with(|| {
-                self.names.shapes = Shapes::default();
+                self.names.shapes = SchemaHints::default();
                 typed::value(value, Some(subschema), &mut self.names.shapes)
             });
-            self.evaluate_rules(Subject { unchanged, ..subject }, now.clone());
+            self.evaluate_rules(ValueUnderValidation { unchanged, ..subject }, now.clone());
         }
         for (name, value) in value.as_object().into_iter().flatten() {
             if let Some(of) =
@@ -107,7 +107,7 @@ impl Walk {
                 let member =
                     if let Some(Cel::Map(all)) = &converted { all.get(&KeyRef::String(name)).cloned() } else { None };
                 self.visit(
-                    Subject { value, old, subschema: of, path: &subschema.path_of(name, path), unchanged },
+                    ValueUnderValidation { value, old, subschema: of, path: &subschema.path_of(name, path), unchanged },
                     member,
                 );
             }
@@ -120,12 +120,12 @@ impl Walk {
             }
             for (at, (value, old)) in items.iter().zip(ratcheting::of_items(items, old, subschema)).enumerate() {
                 let item = if let Some(Cel::List(all)) = &converted { all.get(at).cloned() } else { None };
-                self.visit(Subject { value, old, subschema: of, path: &path.index(at), unchanged }, item);
+                self.visit(ValueUnderValidation { value, old, subschema: of, path: &path.index(at), unchanged }, item);
             }
         }
     }
 
-    fn evaluate_rules(&mut self, subject: Subject<'_>, now: Cel) {
+    fn evaluate_rules(&mut self, subject: ValueUnderValidation<'_>, now: Cel) {
         if self.effort == Effort::Quick && subject.subschema.rules.iter().any(|rule| rule.parsed.get().is_none()) {
             self.errors.push(Error::invalid(subject.path, type_name(subject.subschema), EXHAUSTED));
             self.out_of_budget = true;
@@ -170,10 +170,10 @@ pub(super) fn parse_all(subschema: &Subschema) {
     }
 }
 
-impl Parsed {
+impl ParsedRule {
     fn new(given: &ValidationRule) -> Self {
         let rule = Expression::compile(&given.rule, SCOPE).map_err(|error| error.to_string());
-        let transition = rule.as_ref().is_ok_and(|rule| rule.names("oldSelf"));
+        let transition = rule.as_ref().is_ok_and(|rule| rule.refers_to("oldSelf"));
         let message = given.message_expression.as_deref().filter(|text| !text.is_empty());
         // An invalid `messageExpression` is ignored, because there is a fallback message.
         let message = message.and_then(|text| Expression::compile(text, SCOPE).ok());
@@ -186,8 +186,8 @@ impl Rule {
         Self { given: given.clone(), parsed: OnceLock::new() }
     }
 
-    fn parsed(&self) -> &Parsed {
-        self.parsed.get_or_init(|| Box::new(Parsed::new(&self.given)))
+    fn parsed(&self) -> &ParsedRule {
+        self.parsed.get_or_init(|| Box::new(ParsedRule::new(&self.given)))
     }
 
     /// Evaluates the rule. A transition rule passes if there is no old value, unless `optionalOldSelf` is set.
@@ -197,7 +197,7 @@ impl Rule {
             return Ok(true);
         }
         names.bind_value("oldSelf", old.unwrap_or(Cel::Null));
-        self.parsed().rule.as_ref()?.holds(names).map_err(|error| error.cause().to_owned())
+        self.parsed().rule.as_ref()?.evaluate_bool(names).map_err(|error| error.cause().to_owned())
     }
 
     fn static_message(&self) -> Option<&str> {
@@ -216,7 +216,7 @@ impl Rule {
     }
 
     /// Resolves the rule's `fieldPath`.
-    fn field_path(&self, subject: Subject<'_>) -> Option<Path> {
+    fn field_path(&self, subject: ValueUnderValidation<'_>) -> Option<Path> {
         let (mut subschema, mut path) = (subject.subschema, subject.path.clone());
         for name in self.given.field_path.as_ref()?.parse::<JsonPath>().ok()?.fields()? {
             (path, subschema) = (subschema.path_of(name, &path), subschema.member(name).unwrap_or(subschema));
@@ -224,8 +224,8 @@ impl Rule {
         Some(path)
     }
 
-    fn violation(&self, subject: Subject<'_>, names: &Variables) -> Error {
-        let computed = self.parsed().message.as_ref().and_then(|message| message.message(names));
+    fn violation(&self, subject: ValueUnderValidation<'_>, names: &Variables) -> Error {
+        let computed = self.parsed().message.as_ref().and_then(|message| message.evaluate_message(names));
         let message = computed.or(self.static_message().map(str::to_owned));
         let message = message.unwrap_or_else(|| format!("failed rule: {}", self.given.rule.trim()));
         let path = self.field_path(subject).unwrap_or_else(|| subject.path.clone());
@@ -233,9 +233,9 @@ impl Rule {
         match self.given.reason.as_deref() {
             Some("FieldValueForbidden") => Error::forbidden(&path, &message),
             Some("FieldValueRequired") => Error::required(&path, &message),
-            Some("FieldValueDuplicate") if is_compound => Error::plain(Kind::Duplicate, &path, ""),
+            Some("FieldValueDuplicate") if is_compound => Error::without_value(Kind::Duplicate, &path, ""),
             Some("FieldValueDuplicate") => Error::duplicate(&path, subject.value.clone()),
-            _ if is_compound => Error::plain(Kind::Invalid, &path, &message),
+            _ if is_compound => Error::without_value(Kind::Invalid, &path, &message),
             _ => Error::invalid(&path, subject.value.clone(), &message),
         }
     }

@@ -18,11 +18,11 @@ use super::compiled::Subschema;
 use crate::cel::string_formats;
 use crate::re2::Pattern;
 use costs::Costs;
-use rules::Enclosing;
+use rules::EnclosingCollections;
 
 const TYPES: &[&str] = &["array", "boolean", "integer", "number", "object", "string"];
-const ITEMS_LIST: &str = "items must be a schema object and not an array";
-const META: &[&str] = &["metadata", "kind", "apiVersion"];
+const ITEMS_ARRAY_ERROR: &str = "items must be a schema object and not an array";
+const STANDARD_FIELDS: &[&str] = &["metadata", "kind", "apiVersion"];
 
 /// Returns all errors in the schema of one version.
 pub fn validate(root: &JSONSchemaProps, path: &Path) -> ErrorList {
@@ -30,8 +30,8 @@ pub fn validate(root: &JSONSchemaProps, path: &Path) -> ErrorList {
     if root.nullable == Some(true) {
         errs.push(Error::forbidden(&path.child("nullable"), "nullable cannot be true at the root"));
     }
-    let mut walk = Walk::new(&mut errs, path);
-    walk.subschema(root, path, Level::Root, Enclosing::NONE, None);
+    let mut walk = SchemaValidator::new(&mut errs, path);
+    walk.subschema(root, path, Level::Root, EnclosingCollections::NONE, None);
     walk.costs.check_total(path, walk.errs);
     if errs.is_empty() {
         match Subschema::root(root, &mut Default::default()) {
@@ -47,13 +47,13 @@ pub fn validate(root: &JSONSchemaProps, path: &Path) -> ErrorList {
 /// Unlike [`validate`], this ignores rules, defaults and list types.
 pub fn violations(root: &JSONSchemaProps, path: &Path) -> ErrorList {
     let mut errs = ErrorList::new();
-    let mut walk = Walk { only_structure: true, ..Walk::new(&mut errs, path) };
-    walk.subschema(root, path, Level::Root, Enclosing::NONE, None);
+    let mut walk = SchemaValidator { only_structure: true, ..SchemaValidator::new(&mut errs, path) };
+    walk.subschema(root, path, Level::Root, EnclosingCollections::NONE, None);
     errs
 }
 
 /// Returns whether a schema uses defaults or `x-kubernetes-` extensions, which work only in a structural schema.
-pub fn needs_structure(schema: &JSONSchemaProps) -> bool {
+pub fn requires_structural_schema(schema: &JSONSchemaProps) -> bool {
     let flags = [
         schema.x_kubernetes_embedded_resource,
         schema.x_kubernetes_int_or_string,
@@ -66,7 +66,7 @@ pub fn needs_structure(schema: &JSONSchemaProps) -> bool {
         || schema.x_kubernetes_list_map_keys.is_some()
         || schema.x_kubernetes_map_type.is_some()
         || schema.x_kubernetes_validations.is_some()
-        || members.any(needs_structure)
+        || members.any(requires_structural_schema)
 }
 
 /// Returns the formats in a schema that are not validated.
@@ -85,7 +85,7 @@ enum Level {
     Field,
 }
 
-struct Walk<'a> {
+struct SchemaValidator<'a> {
     errs: &'a mut ErrorList,
     costs: Costs,
     root: &'a Path,
@@ -95,7 +95,7 @@ struct Walk<'a> {
     only_structure: bool,
 }
 
-impl<'a> Walk<'a> {
+impl<'a> SchemaValidator<'a> {
     fn new(errs: &'a mut ErrorList, root: &'a Path) -> Self {
         Self { errs, costs: Costs::default(), root, patterns: BTreeMap::new(), only_structure: false }
     }
@@ -106,16 +106,16 @@ impl<'a> Walk<'a> {
         schema: &JSONSchemaProps,
         path: &Path,
         level: Level,
-        enclosing: Enclosing<'_>,
+        enclosing: EnclosingCollections<'_>,
         no_defaults: Option<&str>,
     ) {
         if self.only_structure {
-            self.stored_pattern(schema, path);
+            self.check_stored_pattern(schema, path);
         } else {
-            self.allowed(schema, path, no_defaults);
+            self.reject_unsupported(schema, path, no_defaults);
         }
-        self.typed(schema, path, level);
-        self.extensions(schema, path);
+        self.check_type(schema, path, level);
+        self.check_extensions(schema, path);
         nested::check(schema, path, level == Level::Root, self.errs);
         if !self.only_structure {
             lists::check(schema, path, self.errs);
@@ -123,34 +123,40 @@ impl<'a> Walk<'a> {
         }
         match &schema.items {
             Some(JSONSchemaPropsOrArray::Schema(items)) => {
-                self.subschema(items, &path.child("items"), Level::Item, enclosing.and(schema, path), no_defaults);
+                self.subschema(
+                    items,
+                    &path.child("items"),
+                    Level::Item,
+                    enclosing.descend_into(schema, path),
+                    no_defaults,
+                );
             }
             Some(JSONSchemaPropsOrArray::Schemas(_)) => {
-                self.errs.push(Error::forbidden(&path.child("items"), ITEMS_LIST))
+                self.errs.push(Error::forbidden(&path.child("items"), ITEMS_ARRAY_ERROR))
             }
             None if schema.type_.as_deref() == Some("array") => {
                 self.errs.push(Error::required(&path.child("items"), "must be specified"));
             }
             None => {}
         }
-        self.members(schema, path, level, enclosing, no_defaults);
+        self.check_members(schema, path, level, enclosing, no_defaults);
     }
 
-    fn members(
+    fn check_members(
         &mut self,
         schema: &JSONSchemaProps,
         path: &Path,
         level: Level,
-        enclosing: Enclosing<'_>,
+        enclosing: EnclosingCollections<'_>,
         no_defaults: Option<&str>,
     ) {
         let resource = level == Level::Root || schema.x_kubernetes_embedded_resource == Some(true);
         for (name, member) in schema.properties.iter().flatten() {
             let at = path.child("properties").key(name);
             let reason = format!("in top-level {name}");
-            let of_root = (level == Level::Root && META.contains(&name.as_str())).then_some(reason.as_str());
-            if resource && META.contains(&name.as_str()) {
-                self.meta(name, member, &at, level);
+            let of_root = (level == Level::Root && STANDARD_FIELDS.contains(&name.as_str())).then_some(reason.as_str());
+            if resource && STANDARD_FIELDS.contains(&name.as_str()) {
+                self.check_standard_field(name, member, &at, level);
             }
             self.subschema(member, &at, Level::Field, enclosing, no_defaults.or(of_root));
         }
@@ -163,13 +169,13 @@ impl<'a> Walk<'a> {
             let why = "must not be used if x-kubernetes-embedded-resource is set";
             self.errs.push(Error::forbidden(&others, why));
         }
-        self.fields_or_map(schema, path);
+        self.check_properties_exclusive(schema, path);
         if let JSONSchemaPropsOrBool::Schema(values) = additional {
-            self.subschema(values, &others, Level::Field, enclosing.and(schema, path), no_defaults);
+            self.subschema(values, &others, Level::Field, enclosing.descend_into(schema, path), no_defaults);
         }
     }
 
-    fn fields_or_map(&mut self, schema: &JSONSchemaProps, path: &Path) {
+    fn check_properties_exclusive(&mut self, schema: &JSONSchemaProps, path: &Path) {
         let has_fields = schema.properties.as_ref().is_some_and(|properties| !properties.is_empty());
         if has_fields && !matches!(schema.additional_properties, None | Some(JSONSchemaPropsOrBool::Bool(true))) {
             let why = "additionalProperties and properties are mutual exclusive";
@@ -179,7 +185,7 @@ impl<'a> Walk<'a> {
 
     /// Validates the schema of `apiVersion`, `kind` or `metadata`. At the root, a CRD may restrict only the name in the
     /// metadata.
-    fn meta(&mut self, name: &str, schema: &JSONSchemaProps, path: &Path, level: Level) {
+    fn check_standard_field(&mut self, name: &str, schema: &JSONSchemaProps, path: &Path, level: Level) {
         let kind = schema.type_.clone().unwrap_or_default();
         if name != "metadata" {
             if kind != "string" {
@@ -208,7 +214,7 @@ impl<'a> Walk<'a> {
     }
 
     /// Rejects the OpenAPI features that CRDs do not support.
-    fn allowed(&mut self, schema: &JSONSchemaProps, path: &Path, no_defaults: Option<&str>) {
+    fn reject_unsupported(&mut self, schema: &JSONSchemaProps, path: &Path, no_defaults: Option<&str>) {
         let unsupported = [
             ("id", schema.id.is_some()),
             ("additionalItems", schema.additional_items.is_some()),
@@ -230,33 +236,33 @@ impl<'a> Walk<'a> {
         if let Some(why) = no_defaults.filter(|_| schema.default.is_some()) {
             self.errs.push(Error::forbidden(&path.child("default"), &format!("must not be set {why}")));
         }
-        schema.pattern.iter().for_each(|pattern| self.pattern(pattern, &path.child("pattern")));
+        schema.pattern.iter().for_each(|pattern| self.check_pattern(pattern, &path.child("pattern")));
         nested::alternatives(schema, path).into_iter().for_each(|(of, at)| self.allowed_throughout(of, &at));
     }
 
     fn allowed_throughout(&mut self, schema: &JSONSchemaProps, path: &Path) {
-        self.allowed(schema, path, None);
-        self.fields_or_map(schema, path);
+        self.reject_unsupported(schema, path, None);
+        self.check_properties_exclusive(schema, path);
         for (name, member) in schema.properties.iter().flatten() {
             self.allowed_throughout(member, &path.child("properties").key(name));
         }
         match &schema.items {
             Some(JSONSchemaPropsOrArray::Schema(items)) => self.allowed_throughout(items, &path.child("items")),
             Some(JSONSchemaPropsOrArray::Schemas(_)) => {
-                self.errs.push(Error::forbidden(&path.child("items"), ITEMS_LIST))
+                self.errs.push(Error::forbidden(&path.child("items"), ITEMS_ARRAY_ERROR))
             }
             None => {}
         }
     }
 
     /// A stored pattern only has to compile.
-    fn stored_pattern(&mut self, schema: &JSONSchemaProps, path: &Path) {
+    fn check_stored_pattern(&mut self, schema: &JSONSchemaProps, path: &Path) {
         if let Some(pattern) = schema.pattern.as_ref().filter(|pattern| Pattern::new(pattern).is_err()) {
-            self.pattern(pattern, &path.child("pattern"));
+            self.check_pattern(pattern, &path.child("pattern"));
         }
     }
 
-    fn pattern(&mut self, pattern: &str, path: &Path) {
+    fn check_pattern(&mut self, pattern: &str, path: &Path) {
         const MAX_BYTES: usize = 128 << 20;
         if !self.patterns.contains_key(pattern) && self.patterns.values().sum::<usize>() > MAX_BYTES {
             let why = "the patterns of this schema take more than 128 MiB when compiled";
@@ -271,7 +277,7 @@ impl<'a> Walk<'a> {
         }
     }
 
-    fn typed(&mut self, schema: &JSONSchemaProps, path: &Path, level: Level) {
+    fn check_type(&mut self, schema: &JSONSchemaProps, path: &Path, level: Level) {
         let at = path.child("type");
         let kind = schema.type_.as_deref().unwrap_or_default();
         let is = |flag: Option<bool>| flag == Some(true);
@@ -299,7 +305,7 @@ impl<'a> Walk<'a> {
         }
     }
 
-    fn extensions(&mut self, schema: &JSONSchemaProps, path: &Path) {
+    fn check_extensions(&mut self, schema: &JSONSchemaProps, path: &Path) {
         let is = |flag: Option<bool>| flag == Some(true);
         let preserve = path.child("x-kubernetes-preserve-unknown-fields");
         if schema.x_kubernetes_preserve_unknown_fields == Some(false) {

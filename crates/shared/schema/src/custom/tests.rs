@@ -313,7 +313,7 @@ fn quick_validation_passes_only_small_cheap_and_valid_objects() {
     ] {
         let object = object(spec);
         assert_eq!(
-            (schema.is_quickly_valid(&object, None), schema.validate(&object, None).is_empty()),
+            (schema.is_valid_within_budget(&object, None), schema.validate(&object, None).is_empty()),
             expected,
             "{object}"
         );
@@ -328,7 +328,7 @@ fn deferred(value: Value) -> Result<(Custom, Arc<AtomicUsize>), BadSchema> {
         count.fetch_add(1, Ordering::Relaxed);
         copy.clone()
     };
-    Ok((Custom::deferred(Gvk::new("stable.example.com", "v1", "CronTab"), &given, load)?, loads))
+    Ok((Custom::new_lazy(Gvk::new("stable.example.com", "v1", "CronTab"), &given, load)?, loads))
 }
 
 #[test]
@@ -347,7 +347,7 @@ fn only_a_full_validation_parses_a_rule() {
     let positive = json!({"type": "integer", "x-kubernetes-validations": [{"rule": "self > 0"}]});
     let (custom, _) =
         deferred(json!({"type": "object", "properties": {"a": positive, "b": positive}})).expect("a valid schema");
-    let is_quick = |object: Value| custom.is_quickly_valid(&object, None);
+    let is_quick = |object: Value| custom.is_valid_within_budget(&object, None);
     assert_eq!([json!({}), json!({"a": 1}), json!({"a": 0})].map(is_quick), [true, false, false]);
     assert!(custom.validate(&json!({"a": 0}), None).to_string().contains("failed rule: self > 0"));
     assert_eq!([json!({"a": 1}), json!({"a": 0}), json!({"b": 1})].map(is_quick), [true, false, false]);

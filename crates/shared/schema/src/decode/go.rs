@@ -6,12 +6,12 @@ use serde::Deserialize;
 use super::syntax;
 use crate::node::{Node, Scalar, Shape};
 
-const SUMMARY_MAX: usize = 30;
+const EXCERPT_BYTES: usize = 30;
 
 /// The `apiVersion` and `kind` of a body.
 #[derive(Debug, Default, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
-pub(super) struct Header {
+pub(super) struct TypeMeta {
     #[serde(deserialize_with = "null_is_empty")]
     pub api_version: String,
     #[serde(deserialize_with = "null_is_empty")]
@@ -22,7 +22,7 @@ fn null_is_empty<'de, D: serde::Deserializer<'de>>(deserializer: D) -> Result<St
     Ok(Option::deserialize(deserializer)?.unwrap_or_default())
 }
 
-impl Header {
+impl TypeMeta {
     pub fn read(bytes: &[u8]) -> Result<Self, String> {
         const HEADER_TYPE: &str =
             r#"struct { APIVersion string "json:\"apiVersion,omitempty\""; Kind string "json:\"kind,omitempty\"" }"#;
@@ -67,9 +67,9 @@ pub(crate) fn kind_of(value: &serde_json::Value) -> &'static str {
 }
 
 /// Returns the beginning of a body: as text if it looks like JSON, and otherwise in hexadecimal.
-pub(super) fn summary(bytes: &[u8]) -> String {
-    let cut = &bytes[..bytes.len().min(SUMMARY_MAX)];
-    let more = if bytes.len() > SUMMARY_MAX { " ..." } else { "" };
+pub(super) fn body_excerpt(bytes: &[u8]) -> String {
+    let cut = &bytes[..bytes.len().min(EXCERPT_BYTES)];
+    let more = if bytes.len() > EXCERPT_BYTES { " ..." } else { "" };
     match bytes.first() {
         None => "<empty>".to_owned(),
         Some(b'{') => format!("{}{more}", String::from_utf8_lossy(cut)),

@@ -30,7 +30,7 @@ impl JsonScalar<'_> {
     }
 
     /// Like `go_name`, and includes the value of a number that does not fit a numeric type.
-    fn with_number(&self) -> String {
+    fn go_name_with_value(&self) -> String {
         match self {
             Self::Number(number) => format!("number {number}"),
             other => other.go_name().to_owned(),
@@ -46,7 +46,7 @@ pub(super) enum ScalarError {
 }
 
 pub(super) fn read(wanted: Scalar, found: &JsonScalar<'_>) -> Result<Value, ScalarError> {
-    let mismatch = || Err(ScalarError::Mismatch(found.with_number()));
+    let mismatch = || Err(ScalarError::Mismatch(found.go_name_with_value()));
     match (wanted, found) {
         (Scalar::String, JsonScalar::String(text)) => Ok((*text).into()),
         (Scalar::String | Scalar::Bytes | Scalar::Boolean, JsonScalar::Number(_)) => {
@@ -81,7 +81,7 @@ pub(super) fn zero(scalar: Scalar) -> Option<Value> {
 }
 
 /// Go's base64 decoder accepts trailing bits that are not zero.
-const LENIENT: GeneralPurpose =
+const LENIENT_BASE64: GeneralPurpose =
     GeneralPurpose::new(&base64::alphabet::STANDARD, GeneralPurposeConfig::new().with_decode_allow_trailing_bits(true));
 
 /// Secrets can be large, and are nearly always canonical already. Then only their last group needs decoding.
@@ -102,7 +102,7 @@ fn canonical_base64(text: &str) -> Result<String, String> {
     if let Some(at) = go::base64_error(text) {
         return Err(format!("illegal base64 data at input byte {at}"));
     }
-    let bytes = LENIENT.decode(text.replace(['\r', '\n'], "")).map_err(|error| error.to_string())?;
+    let bytes = LENIENT_BASE64.decode(text.replace(['\r', '\n'], "")).map_err(|error| error.to_string())?;
     Ok(STANDARD.encode(bytes))
 }
 
@@ -125,7 +125,7 @@ fn int_or_string(found: &JsonScalar<'_>) -> Result<Value, ScalarError> {
             Ok(number.clone().into())
         }
         other => {
-            let found = other.with_number();
+            let found = other.go_name_with_value();
             Err(ScalarError::Text(format!("json: cannot unmarshal {found} into Go value of type int32")))
         }
     }
@@ -137,7 +137,7 @@ fn time(wanted: Scalar, found: &JsonScalar<'_>) -> Result<Value, ScalarError> {
         return Err(ScalarError::Text(format!("json: cannot unmarshal {found} into Go value of type string")));
     };
     match go::parse_time(text, wanted == Scalar::MicroTime) {
-        Ok(time) if time.as_second() < meta::FIRST_SECOND => {
+        Ok(time) if time.as_second() < meta::MIN_RFC3339_SECOND => {
             Err(ScalarError::Text("timestamp must not be before the year 0".to_owned()))
         }
         Ok(time) if wanted == Scalar::MicroTime => Ok(meta::format_micro_time(time).into()),

@@ -67,7 +67,7 @@ impl Scanner<'_> {
                     self.at += 1;
                     self.skip_whitespace();
                     if self.peek() != Some(close) {
-                        self.begin(close)?;
+                        self.scan_member_name(close)?;
                         continue;
                     }
                 }
@@ -85,7 +85,7 @@ impl Scanner<'_> {
     }
 
     /// Consumes the name and colon of an object member. In a list it does nothing.
-    fn begin(&mut self, close: u8) -> Checked {
+    fn scan_member_name(&mut self, close: u8) -> Checked {
         if close == b']' {
             return Ok(());
         }
@@ -110,7 +110,7 @@ impl Scanner<'_> {
                 Some(b',') => {
                     self.at += 1;
                     self.skip_whitespace();
-                    return self.begin(close).map(|()| true);
+                    return self.scan_member_name(close).map(|()| true);
                 }
                 Some(byte) if byte == close => {
                     self.at += 1;

@@ -196,9 +196,9 @@ fn one_scan_gives_the_same_result_as_reading_the_kind_first() {
         for inserted in [&b""[..], b"x", b"\xff", b"}", br#""kind":"Node","#, br#""kind":1,"#, br#""kind":null,"#] {
             for rest in [&body[at..], &[]] {
                 let bytes = [&body[..at], inserted, rest].concat();
-                let expected = read_header(&bytes, &gvk)
-                    .and_then(|header| check_kind(&header, &gvk))
-                    .and_then(|()| finish(&mut serde_json::Deserializer::from_slice(&bytes), &gvk, node, validation));
+                let expected = read_header(&bytes, &gvk).and_then(|header| check_kind(&header, &gvk)).and_then(|()| {
+                    decode_with(&mut serde_json::Deserializer::from_slice(&bytes), &gvk, node, validation)
+                });
                 assert_eq!(decode_json(&bytes, &gvk, node, validation), expected, "{}", bytes.escape_ascii());
             }
         }

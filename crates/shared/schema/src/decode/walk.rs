@@ -9,13 +9,13 @@ use super::scalar::{JsonScalar, ScalarError};
 use super::{go, scalar};
 use crate::node::{Field, Node, Object, Shape};
 
-const STRICT_MAX: usize = 100;
+const MAX_FIELD_WARNINGS: usize = 100;
 /// The length limit of a reported field's path.
 const PATH_MAX: usize = 512;
 
 /// Records a warning such as `unknown field "spec.foo"`.
 pub(super) fn report(found: &mut Vec<String>, what: &str, path: &str, name: &str) {
-    if found.len() >= STRICT_MAX {
+    if found.len() >= MAX_FIELD_WARNINGS {
         return;
     }
     let dot = if path.is_empty() { "" } else { "." };
@@ -70,12 +70,12 @@ impl State<'_> {
 }
 
 /// Decodes one value. The result is `None` for a null or a rejected value.
-pub(super) struct Seed<'s, 'n> {
+pub(super) struct ValueDecoder<'s, 'n> {
     pub state: &'s mut State<'n>,
     pub node: &'n Node,
 }
 
-impl<'de> DeserializeSeed<'de> for Seed<'_, '_> {
+impl<'de> DeserializeSeed<'de> for ValueDecoder<'_, '_> {
     type Value = Option<Value>;
 
     fn deserialize<D: Deserializer<'de>>(self, deserializer: D) -> Result<Option<Value>, D::Error> {
@@ -90,7 +90,7 @@ impl<'de> DeserializeSeed<'de> for Seed<'_, '_> {
     }
 }
 
-impl<'n> Seed<'_, 'n> {
+impl<'n> ValueDecoder<'_, 'n> {
     fn scalar(self, found: &JsonScalar<'_>) -> Option<Value> {
         let Shape::Scalar(wanted) = self.node.resolve().shape else {
             self.state.mismatch(found.go_name(), self.node);
@@ -116,7 +116,7 @@ impl<'n> Seed<'_, 'n> {
             self.state.path.push('.');
         }
         self.state.path.push_str(name);
-        let value = map.next_value_seed(Seed { state: self.state, node });
+        let value = map.next_value_seed(ValueDecoder { state: self.state, node });
         self.state.path.truncate(length);
         value
     }
@@ -144,7 +144,7 @@ impl<'n> Seed<'_, 'n> {
             let value = self.child(&mut map, &key, &field.node)?;
             self.state.fields.pop();
             self.state.parent = outer;
-            match value.filter(|value| !field.omits(value)) {
+            match value.filter(|value| !field.is_omitted_by_go(value)) {
                 Some(value) => out.insert(key, value),
                 None => out.remove(&key),
             };
@@ -177,7 +177,7 @@ fn zero(node: &Node) -> Option<Value> {
     }
 }
 
-impl<'de> Visitor<'de> for Seed<'_, '_> {
+impl<'de> Visitor<'de> for ValueDecoder<'_, '_> {
     type Value = Option<Value>;
 
     fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -210,7 +210,7 @@ impl<'de> Visitor<'de> for Seed<'_, '_> {
     }
 
     fn visit_seq<A: SeqAccess<'de>>(self, mut seq: A) -> Result<Option<Value>, A::Error> {
-        let Seed { state, node } = self;
+        let ValueDecoder { state, node } = self;
         let Shape::List(element) = &node.resolve().shape else {
             reject_composite(state, node, "array");
             while seq.next_element::<IgnoredAny>()?.is_some() {}
@@ -220,7 +220,7 @@ impl<'de> Visitor<'de> for Seed<'_, '_> {
         let length = state.path.len();
         loop {
             let _ = write!(state.path, "[{}]", items.len());
-            let item = seq.next_element_seed(Seed { state, node: element });
+            let item = seq.next_element_seed(ValueDecoder { state, node: element });
             state.path.truncate(length);
             match item? {
                 Some(item) => items.push(item.or_else(|| zero(element)).unwrap_or(Value::Null)),

@@ -8,23 +8,23 @@ use std::fmt::Write as _;
 
 use serde_json::{Value, json};
 
-use super::group::{Group, Identity};
+use super::group::{SameKeyEntries, SecondaryKey};
 use super::{MergeError, Object, PATCH, SET_ORDER, child, merge_map};
-use crate::node::{Merge, Node};
+use crate::node::{MergeSettings, Node};
 
 const LAST_APPLIED: &str = "kubectl.kubernetes.io/last-applied-configuration";
 /// The size limit of an object's annotations.
 const MAX_MANIFEST_BYTES: usize = 256 << 10;
 const MAX_WARNINGS: usize = 16;
 /// The merged lists in which validation allows a repeated merge key. Their entries contain no merged lists.
-const REPEATABLE: [&str; 7] =
+const LISTS_ALLOWING_DUPLICATES: [&str; 7] =
     ["addresses", "env", "hostAliases", "imagePullSecrets", "ports", "secrets", "topologySpreadConstraints"];
 
 /// The previous and the new manifest of a client-side apply, at the current path. Null if unknown.
 type Manifests<'a> = [&'a Value; 2];
 
 /// Applies the parts of `patch` that involve repeated merge keys to `live`, and returns warnings.
-pub(super) fn resolve(
+pub(super) fn merge_duplicate_keys(
     live: &mut Object,
     patch: &mut Object,
     node: &Node,
@@ -32,7 +32,7 @@ pub(super) fn resolve(
 ) -> Result<Vec<String>, MergeError> {
     let applied = manifest(patch).or_else(|| if is_apply { manifest(live) } else { None });
     let previous = applied.as_ref().and_then(|_| manifest(live));
-    let mut walk = Walk::default();
+    let mut walk = DuplicateKeyMerger::default();
     walk.object(live, patch, node, [&previous.unwrap_or_default(), &applied.unwrap_or_default()])?;
     Ok(walk.warnings)
 }
@@ -57,16 +57,16 @@ struct List<'a> {
     name: &'a str,
     key: &'a str,
     element: &'a Node,
-    merge: &'a Merge,
+    merge: &'a MergeSettings,
 }
 
 #[derive(Default)]
-struct Walk {
+struct DuplicateKeyMerger {
     path: String,
     warnings: Vec<String>,
 }
 
-impl Walk {
+impl DuplicateKeyMerger {
     fn warn(&mut self, text: &str) {
         if self.warnings.len() < MAX_WARNINGS {
             self.warnings.push(format!("{}: {text}", self.path.trim_start_matches('.')));
@@ -126,15 +126,15 @@ impl Walk {
         if patch.get(list.name).is_some_and(|entries| !entries.is_array()) || !entries.iter().all(is_regular) {
             return Ok(());
         }
-        if REPEATABLE.contains(&list.name) {
-            self.repeatable(live, patch, list, manifests)
+        if LISTS_ALLOWING_DUPLICATES.contains(&list.name) {
+            self.merge_duplicate_key_list(live, patch, list, manifests)
         } else {
-            self.unique(live, patch, list, manifests)
+            self.merge_unique_key_list(live, patch, list, manifests)
         }
     }
 
     /// Warns about keys that the patch repeats, and descends into the other entries.
-    fn unique(
+    fn merge_unique_key_list(
         &mut self,
         live: &mut Object,
         patch: &mut Object,
@@ -167,7 +167,7 @@ impl Walk {
         Ok(())
     }
 
-    fn repeatable(
+    fn merge_duplicate_key_list(
         &mut self,
         live: &mut Object,
         patch: &mut Object,
@@ -179,7 +179,7 @@ impl Walk {
         let [previous, applied] = manifests.map(|list| items(Some(list)));
         // The annotation counts only if the patch was computed from it.
         let is_apply = !order.is_empty() && order.iter().map(|e| &e[key]).eq(applied.iter().map(|e| &e[key]));
-        let mut groups: BTreeMap<String, Group<'_>> = BTreeMap::new();
+        let mut groups: BTreeMap<String, SameKeyEntries<'_>> = BTreeMap::new();
         let id = |entry: &Value| entry[key].to_string();
         items(live.get(name)).iter().for_each(|entry| groups.entry(id(entry)).or_default().live.push(entry));
         items(patch.get(name)).iter().for_each(|entry| groups.entry(id(entry)).or_default().patch.push(entry));
@@ -188,11 +188,11 @@ impl Walk {
             previous.iter().for_each(|entry| groups.entry(id(entry)).or_default().previous.push(entry));
             applied.iter().for_each(|entry| groups.entry(id(entry)).or_default().applied.push(entry));
         }
-        let identity = Identity::new(list.element, list.merge);
+        let identity = SecondaryKey::new(list.element, list.merge);
         let mut resolved = BTreeMap::new();
         for (value, group) in groups {
-            if !group.is_repeated() {
-                if let Some(loss) = group.single_entry_loss(&identity) {
+            if !group.has_duplicates() {
+                if let Some(loss) = group.single_entry_warning(&identity) {
                     self.warn(&format!("the patch {loss} the existing entry with {key} {value}"));
                 }
                 continue;
@@ -210,12 +210,12 @@ impl Walk {
             }
             resolved.insert(value, VecDeque::from(entries));
         }
-        if resolved.is_empty() { Ok(()) } else { merge_around(resolved, live, patch, list) }
+        if resolved.is_empty() { Ok(()) } else { merge_remaining_entries(resolved, live, patch, list) }
     }
 }
 
 /// Puts the resolved groups into the live list, then applies the other entries of the patch and its order.
-fn merge_around(
+fn merge_remaining_entries(
     mut resolved: BTreeMap<String, VecDeque<Value>>,
     live: &mut Object,
     patch: &mut Object,
@@ -231,7 +231,7 @@ fn merge_around(
         match resolved.get_mut(&entry[key].to_string()) {
             Some(group) => entries.extend(group.pop_front()),
             // A new list keeps the order of the patch.
-            None if is_new => entries.extend(super::plain(entry.clone())),
+            None if is_new => entries.extend(super::strip_directives(entry.clone())),
             None => others.push(entry.clone()),
         }
     }

@@ -7,12 +7,12 @@ use std::collections::{BTreeSet, HashSet};
 use serde_json::Value;
 
 use super::order::ItemIndex;
-use super::{MergeError, Object, PATCH, go_map, merge_map, order, plain};
+use super::{MergeError, Object, PATCH, go_map, merge_map, order, strip_directives};
 use crate::node::Node;
 
 /// Limits the work to this multiple of the lists' size. A patch can name an item repeatedly, and each merge traverses
 /// the whole item.
-const MAX_PASSES: usize = 4;
+const MAX_WORK_FACTOR: usize = 4;
 
 /// With `deletes`, the patch's items are removed instead of added.
 pub(super) fn merge_list(
@@ -25,7 +25,7 @@ pub(super) fn merge_list(
     if original.is_empty() && patch.is_empty() {
         return Ok(original);
     }
-    if !of_objects(&original, &patch)? {
+    if !items_are_objects(&original, &patch)? {
         if deletes {
             let patch: HashSet<Value> = patch.into_iter().collect();
             return Ok(original.into_iter().filter(|item| !patch.contains(item)).collect());
@@ -37,13 +37,13 @@ pub(super) fn merge_list(
     }
     let unkeyed = || MergeError::Unkeyed(element.and_then(Node::definition).map_or("", |d| d.short_name()).to_owned());
     let key = merge_key.ok_or_else(unkeyed)?;
-    let (original, patch) = special_items(original, patch, key)?;
+    let (original, patch) = apply_patch_directives(original, patch, key)?;
     let merged = merge_items(&original, &patch, element, key)?;
     Ok(order::arrange(merged, &patch, &original, Some(key)))
 }
 
 /// Returns whether the items are objects. Fails if their types differ, or if they are lists.
-pub(super) fn of_objects(original: &[Value], patch: &[Value]) -> Result<bool, MergeError> {
+pub(super) fn items_are_objects(original: &[Value], patch: &[Value]) -> Result<bool, MergeError> {
     let mut items = original.iter().chain(patch);
     let objects = items.clone().next().is_some_and(Value::is_object);
     if items.clone().any(Value::is_array) {
@@ -53,7 +53,7 @@ pub(super) fn of_objects(original: &[Value], patch: &[Value]) -> Result<bool, Me
 }
 
 /// Applies `$patch: delete` and `$patch: replace` items. The rest of the patch is merged afterwards.
-fn special_items(
+fn apply_patch_directives(
     mut original: Vec<Value>,
     patch: Vec<Value>,
     key: &str,
@@ -65,7 +65,7 @@ fn special_items(
         match map.get(PATCH).map(|directive| directive.as_str().unwrap_or_default()) {
             None => kept.push(item),
             Some("delete") => {
-                deleted.insert(map.get(key).ok_or_else(|| no_key(map, key))?.clone());
+                deleted.insert(map.get(key).ok_or_else(|| missing_merge_key_error(map, key))?.clone());
             }
             Some("replace") => replaces = true,
             Some("merge") => return Err(MergeError::MergeDirective),
@@ -84,11 +84,11 @@ fn merge_items(
 ) -> Result<Vec<Value>, MergeError> {
     let (mut merged, mut index) = (original.to_vec(), ItemIndex::of(original, Some(key)));
     let size = |item: &Value| item.to_string().len();
-    let max_work = LazyCell::new(|| MAX_PASSES * original.iter().chain(patch).map(size).sum::<usize>());
+    let max_work = LazyCell::new(|| MAX_WORK_FACTOR * original.iter().chain(patch).map(size).sum::<usize>());
     let (mut visited, mut repeated_work) = (BTreeSet::new(), 0);
     for item in patch {
         let Value::Object(new) = item else { return Err(MergeError::Mixed) };
-        new.get(key).ok_or_else(|| no_key(new, key))?;
+        new.get(key).ok_or_else(|| missing_merge_key_error(new, key))?;
         if let Some(at) = index.find(item) {
             if !visited.insert(at) {
                 repeated_work += size(&merged[at]);
@@ -98,7 +98,7 @@ fn merge_items(
             }
             let before = merged[at].as_object_mut().map(std::mem::take).unwrap_or_default();
             merged[at] = Value::Object(merge_map(before, new.clone(), element)?);
-        } else if let Some(item) = plain(item.clone()) {
+        } else if let Some(item) = strip_directives(item.clone()) {
             index.add(&item, merged.len());
             merged.push(item);
         }
@@ -106,6 +106,6 @@ fn merge_items(
     Ok(merged)
 }
 
-pub(super) fn no_key(map: &Object, key: &str) -> MergeError {
+pub(super) fn missing_merge_key_error(map: &Object, key: &str) -> MergeError {
     MergeError::NoMergeKey { map: go_map(map), key: key.to_owned() }
 }

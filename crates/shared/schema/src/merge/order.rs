@@ -4,8 +4,8 @@ use std::collections::HashMap;
 
 use serde_json::Value;
 
-use super::list::{merge_list, no_key, of_objects};
-use super::{MergeError, Object, PATCH, SET_ORDER, child, go_list, plain};
+use super::list::{items_are_objects, merge_list, missing_merge_key_error};
+use super::{MergeError, Object, PATCH, SET_ORDER, child, go_list, strip_directives};
 use crate::node::Node;
 
 /// Applies every `$setElementOrder/<list>` directive, and merges that list if the patch has it too.
@@ -19,11 +19,11 @@ pub(super) fn apply(original: &mut Object, patch: &mut Object, node: Option<&Nod
         let old = list_of(original.get(name))?;
         let new = list_of(patch.get(name))?;
         check_order(new.as_deref().unwrap_or_default(), &wanted, key)?;
-        let before = with_replacements(old.as_deref().unwrap_or_default(), new.as_deref().unwrap_or_default(), key);
+        let before = upstream_old_order(old.as_deref().unwrap_or_default(), new.as_deref().unwrap_or_default(), key);
         let merged = match (old, new) {
             (None, None) => continue,
             (Some(old), None) => old,
-            (None, Some(new)) => match plain(Value::Array(new)) {
+            (None, Some(new)) => match strip_directives(Value::Array(new)) {
                 Some(Value::Array(items)) => items,
                 _ => Vec::new(),
             },
@@ -32,11 +32,13 @@ pub(super) fn apply(original: &mut Object, patch: &mut Object, node: Option<&Nod
             }
             (Some(_), Some(new)) => new,
         };
-        let key = if of_objects(&merged, &[])? { key } else { None };
+        let key = if items_are_objects(&merged, &[])? { key } else { None };
         if let Some(key) = key
             && let Some(item) = wanted.iter().find(|item| item.get(key).is_none())
         {
-            return Err(item.as_object().map_or(MergeError::SetElementOrder, |item| no_key(item, key)));
+            return Err(item
+                .as_object()
+                .map_or(MergeError::SetElementOrder, |item| missing_merge_key_error(item, key)));
         }
         let arranged = arrange(merged, &wanted, &before, key);
         original.insert(name.to_owned(), Value::Array(arranged));
@@ -47,7 +49,7 @@ pub(super) fn apply(original: &mut Object, patch: &mut Object, node: Option<&Nod
 
 /// Returns the old order as upstream sees it: for each deleted item, one added item counts as having been at the end. A
 /// renamed environment variable thus stays after an injected one, and can still refer to it.
-fn with_replacements(old: &[Value], patch: &[Value], key: Option<&str>) -> Vec<Value> {
+fn upstream_old_order(old: &[Value], patch: &[Value], key: Option<&str>) -> Vec<Value> {
     let deletions = Vec::from_iter(patch.iter().filter(|item| item[PATCH] == "delete").cloned());
     if deletions.is_empty() {
         return old.to_vec();
@@ -82,9 +84,9 @@ fn check_order(patch: &[Value], wanted: &[Value], key: Option<&str>) -> Result<(
     let mut wanted_items = wanted.iter();
     for item in patch.iter().filter(|item| directive(item).is_none()) {
         if let (Some(key), Some(map)) = (key, item.as_object()) {
-            map.get(key).ok_or_else(|| no_key(map, key))?;
+            map.get(key).ok_or_else(|| missing_merge_key_error(map, key))?;
         }
-        if !wanted_items.any(|w| same(w, item, key)) {
+        if !wanted_items.any(|w| is_same_item(w, item, key)) {
             return Err(MergeError::Order { patch: go_list(patch), order: go_list(wanted) });
         }
     }
@@ -151,7 +153,7 @@ pub(super) fn arrange(merged: Vec<Value>, first: &[Value], before: &[Value], key
     }
 }
 
-fn same(a: &Value, b: &Value, key: Option<&str>) -> bool {
+fn is_same_item(a: &Value, b: &Value, key: Option<&str>) -> bool {
     match key {
         Some(key) if a.is_object() || b.is_object() => a.get(key).is_some() && a.get(key) == b.get(key),
         _ => a == b,

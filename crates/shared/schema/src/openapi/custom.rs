@@ -14,7 +14,7 @@ const KIND_DESCRIPTION: &str = "The kind of this object, in CamelCase. More info
     https://git.k8s.io/community/contributors/devel/sig-architecture/api-conventions.md#types-kinds";
 const METADATA_DESCRIPTION: &str = "Standard object's metadata. More info: \
     https://git.k8s.io/community/contributors/devel/sig-architecture/api-conventions.md#metadata";
-const PRESERVES: &str = "x-kubernetes-preserve-unknown-fields";
+const PRESERVE_UNKNOWN_FIELDS: &str = "x-kubernetes-preserve-unknown-fields";
 const EMBEDDED: &str = "x-kubernetes-embedded-resource";
 const SELECTABLE: &str = "x-kubernetes-selectable-fields";
 const JUNCTORS: &[&str] = &["allOf", "anyOf", "oneOf", "not"];
@@ -33,7 +33,7 @@ pub(super) fn definitions(dialect: Dialect, row: &Resource) -> [(String, Value);
 /// Like [`definitions`], with `schema` in place of the row's.
 pub(super) fn definitions_for_schema(dialect: Dialect, row: &Resource, schema: Option<Value>) -> [(String, Value); 2] {
     let own = name(row, &row.kind);
-    let mut body = kind(dialect, schema);
+    let mut body = kind_definition(dialect, schema);
     body.insert("x-kubernetes-group-version-kind".to_owned(), json!([gvk(&row.group, &row.version, &row.kind)]));
     let items = json!({"$ref": dialect.reference(&own)});
     let mut list = json!({
@@ -56,9 +56,9 @@ pub(super) fn definitions_for_schema(dialect: Dialect, row: &Resource, schema: O
     [(own, body.into()), (name(row, &row.list_kind()), list)]
 }
 
-fn kind(dialect: Dialect, schema: Option<Value>) -> Map<String, Value> {
+fn kind_definition(dialect: Dialect, schema: Option<Value>) -> Map<String, Value> {
     let mut body = match schema {
-        Some(Value::Object(schema)) if dialect == Dialect::V3 || !is(&schema, PRESERVES) => schema,
+        Some(Value::Object(schema)) if dialect == Dialect::V3 || !has_flag(&schema, PRESERVE_UNKNOWN_FIELDS) => schema,
         _ => return Map::from_iter([("type".to_owned(), "object".into())]),
     };
     rewrite(dialect, &mut body);
@@ -66,7 +66,7 @@ fn kind(dialect: Dialect, schema: Option<Value>) -> Map<String, Value> {
     body
 }
 
-fn is(schema: &Map<String, Value>, flag: &str) -> bool {
+fn has_flag(schema: &Map<String, Value>, flag: &str) -> bool {
     schema.get(flag) == Some(&Value::Bool(true))
 }
 
@@ -87,7 +87,7 @@ fn add_meta(dialect: Dialect, schema: &mut Map<String, Value>) {
 fn rewrite(dialect: Dialect, body: &mut Map<String, Value>) {
     if dialect == Dialect::V2 {
         strip_for_v2(body);
-    } else if is(body, "x-kubernetes-int-or-string") && !body.contains_key("allOf") {
+    } else if has_flag(body, "x-kubernetes-int-or-string") && !body.contains_key("allOf") {
         // The `anyOf` is for code generators that do not know `x-kubernetes-int-or-string`.
         body.entry("anyOf").or_insert_with(|| json!([{"type": "integer"}, {"type": "string"}]));
     }
@@ -102,7 +102,7 @@ fn rewrite(dialect: Dialect, body: &mut Map<String, Value>) {
             _ => {}
         }
     }
-    if is(body, EMBEDDED) && !(dialect == Dialect::V2 && is(body, PRESERVES)) {
+    if has_flag(body, EMBEDDED) && !(dialect == Dialect::V2 && has_flag(body, PRESERVE_UNKNOWN_FIELDS)) {
         add_meta(dialect, body);
         let required = body.entry("required").or_insert_with(|| json!([]));
         for name in ["kind", "apiVersion"] {
@@ -118,7 +118,7 @@ fn strip_for_v2(body: &mut Map<String, Value>) {
     JUNCTORS.iter().chain(&["default"]).for_each(|name| drop(body.remove(*name)));
     // One list without items makes kubectl refuse the whole document.
     let is_scalar = body.get("type").is_some_and(|of| of != "object" && of != "array");
-    if body.remove("nullable") == Some(Value::Bool(true)) || is(body, PRESERVES) && !is_scalar {
+    if body.remove("nullable") == Some(Value::Bool(true)) || has_flag(body, PRESERVE_UNKNOWN_FIELDS) && !is_scalar {
         ["type", "items", "properties"].iter().for_each(|name| drop(body.remove(*name)));
     }
     let is_nullable = |name: &&Value| {
@@ -140,11 +140,11 @@ mod tests {
     fn v2_says_nothing_that_its_readers_would_stumble_over() {
         let mut schema = json!({"type": "object", "required": ["a", "b"], "properties": {
             "a": {"type": "string", "nullable": true},
-            "b": {"type": "array", "items": {"type": "object"}, PRESERVES: true},
+            "b": {"type": "array", "items": {"type": "object"}, PRESERVE_UNKNOWN_FIELDS: true},
             "c": {"type": "string", "default": "d"},
         }});
         let expected = json!({"type": "object", "required": ["b"],
-            "properties": {"a": {}, "b": {PRESERVES: true}, "c": {"type": "string"}}});
+            "properties": {"a": {}, "b": {PRESERVE_UNKNOWN_FIELDS: true}, "c": {"type": "string"}}});
         rewrite(Dialect::V2, schema.as_object_mut().expect("an object"));
         assert_eq!(schema, expected);
     }

@@ -9,7 +9,7 @@ use serde_json::{Map, Value, json};
 
 use super::{Dialect, custom, discovery};
 use crate::builtin::Schemas;
-use crate::node::{Definition, Field, ListType, Merge, Node, Scalar, Shape};
+use crate::node::{Definition, Field, ListType, MergeSettings, Node, Scalar, Shape};
 
 const DELETE_OPTIONS: &str = "io.k8s.apimachinery.pkg.apis.meta.v1.DeleteOptions";
 pub(super) const OBJECT_META: &str = "io.k8s.apimachinery.pkg.apis.meta.v1.ObjectMeta";
@@ -34,24 +34,24 @@ pub(super) fn render(dialect: Dialect, schemas: &Schemas, rows: &[&Arc<Resource>
             out.insert(name, list);
         }
     }
-    with_common(dialect, schemas, table, found, out)
+    with_common_definitions(dialect, schemas, table, found, out)
 }
 
 /// Renders the built-in definitions that custom resources refer to.
-pub(super) fn render_for_customs(schemas: &Schemas, table: &Table, has_scale: bool) -> Value {
+pub(super) fn render_crd_dependencies(schemas: &Schemas, table: &Table, has_scale: bool) -> Value {
     let mut found = BTreeMap::new();
     if has_scale {
         collect_kind(schemas, "autoscaling", "v1", "Scale", &mut found);
     }
-    with_common(Dialect::V3, schemas, table, found, Map::new())
+    with_common_definitions(Dialect::V3, schemas, table, found, Map::new())
 }
 
 /// Adds the `found` definitions, and those that every document has.
-fn with_common<'a>(
+fn with_common_definitions<'a>(
     dialect: Dialect,
     schemas: &'a Schemas,
     table: &Table,
-    mut found: Found<'a>,
+    mut found: DefinitionsByName<'a>,
     mut out: Map<String, Value>,
 ) -> Value {
     for name in [DELETE_OPTIONS, LIST_META, OBJECT_META, STATUS].iter().chain(discovery::definitions(dialect)) {
@@ -107,22 +107,22 @@ pub(super) fn list_name(schemas: &Schemas, row: &Resource) -> Option<String> {
     (row.verbs != api::table::Verbs::Create).then(|| format!("{}List", definition.name))
 }
 
-type Found<'a> = BTreeMap<&'a str, &'a Definition>;
+type DefinitionsByName<'a> = BTreeMap<&'a str, &'a Definition>;
 
-fn collect_kind<'a>(schemas: &'a Schemas, group: &str, version: &str, kind: &str, found: &mut Found<'a>) {
+fn collect_kind<'a>(schemas: &'a Schemas, group: &str, version: &str, kind: &str, found: &mut DefinitionsByName<'a>) {
     if let Some(definition) = schemas.kind(group, version, kind).and_then(Node::definition) {
         collect(definition, found);
     }
 }
 
 /// Collects a definition and all that it refers to.
-fn collect<'a>(definition: &'a Definition, found: &mut Found<'a>) {
+fn collect<'a>(definition: &'a Definition, found: &mut DefinitionsByName<'a>) {
     if found.insert(&definition.name, definition).is_none() {
         collect_node(definition.node(), found);
     }
 }
 
-fn collect_node<'a>(node: &'a Node, found: &mut Found<'a>) {
+fn collect_node<'a>(node: &'a Node, found: &mut DefinitionsByName<'a>) {
     match &node.shape {
         Shape::Ref(definition) => collect(definition, found),
         Shape::List(element) | Shape::Map(element) => collect_node(element, found),
@@ -140,7 +140,8 @@ fn definition_body(dialect: Dialect, definition: &Definition, table: &Table) -> 
     let mut gvks: Vec<Value> = definition.gvks.iter().map(|g| gvk(&g.group, &g.version, &g.kind)).collect();
     if &*definition.name == DELETE_OPTIONS {
         // `DeleteOptions` is accepted in every group, but upstream lists only the built-in groups.
-        let builtin = |(group, version): &(&str, &str)| table.of(group, version).any(|row| row.custom.is_none());
+        let builtin =
+            |(group, version): &(&str, &str)| table.in_group_version(group, version).any(|row| row.custom.is_none());
         let versions = table.group_versions().into_iter().filter(builtin);
         gvks = versions.map(|(group, version)| gvk(group, version, "DeleteOptions")).collect();
     }
@@ -242,7 +243,7 @@ fn field_body(dialect: Dialect, field: &Field) -> Map<String, Value> {
     body
 }
 
-fn add_extensions(merge: &Merge, body: &mut Map<String, Value>) {
+fn add_extensions(merge: &MergeSettings, body: &mut Map<String, Value>) {
     let mut add = |name: &str, value: Value| body.insert(format!("x-kubernetes-{name}"), value);
     if let Some(list) = merge.list {
         let name = match list {

@@ -5,19 +5,19 @@ use std::sync::Arc;
 use api::table::Resource;
 use serde_json::{Map, Value, json};
 
-use super::paths::{capitalized, group_word, responses};
+use super::paths::{camel_case_group, capitalized, responses};
 use super::{Dialect, document_path};
 
 const RESOURCES: &str = "io.k8s.apimachinery.pkg.apis.meta.v1.APIResourceList";
 const GROUP: &str = "io.k8s.apimachinery.pkg.apis.meta.v1.APIGroup";
 const GROUPS: &str = "io.k8s.apimachinery.pkg.apis.meta.v1.APIGroupList";
 const VERSIONS: &str = "io.k8s.apimachinery.pkg.apis.meta.v1.APIVersions";
-pub(super) const BUILD: &str = "io.k8s.apimachinery.pkg.version.Info";
+pub(super) const VERSION_INFO: &str = "io.k8s.apimachinery.pkg.version.Info";
 
 /// Returns the response types. A v3 document covers one group version, and omits the endpoints above it.
 pub(super) fn definitions(dialect: Dialect) -> &'static [&'static str] {
     match dialect {
-        Dialect::V2 => &[RESOURCES, GROUP, GROUPS, VERSIONS, BUILD],
+        Dialect::V2 => &[RESOURCES, GROUP, GROUPS, VERSIONS, VERSION_INFO],
         Dialect::V3 => &[RESOURCES],
     }
 }
@@ -29,7 +29,7 @@ pub(super) fn is_kind(definition: &str) -> bool {
 
 /// Returns the path item of `/version/`.
 pub(super) fn version_path(dialect: Dialect) -> Value {
-    path_item(dialect, "version", "getCodeVersion", BUILD)
+    path_item(dialect, "version", "getCodeVersion", VERSION_INFO)
 }
 
 fn path_item(dialect: Dialect, tag: &str, id: &str, response_type: &str) -> Value {
@@ -46,9 +46,9 @@ pub(super) fn paths(dialect: Dialect, rows: &[&Arc<Resource>]) -> Map<String, Va
     };
     add("api", "core", "getCoreAPIVersions", VERSIONS);
     add("apis", "apis", "getAPIVersions", GROUPS);
-    add("version", "version", "getCodeVersion", BUILD);
+    add("version", "version", "getCodeVersion", VERSION_INFO);
     for row in rows.iter().filter(|row| row.custom.is_none()) {
-        let (word, version) = (group_word(row), &row.version);
+        let (word, version) = (camel_case_group(row), &row.version);
         let id = format!("get{}{}APIResources", capitalized(&word), capitalized(version));
         add(&document_path(&row.group, version), &format!("{word}_{version}"), &id, RESOURCES);
         if !row.group.is_empty() {

@@ -8,7 +8,7 @@ use bytes::Bytes;
 use serde_json::{Map, Value};
 use sha2::{Digest as _, Sha256};
 
-use super::{AggregatedSpec, Dialect, Release, bytes, custom, definitions, hash, paths, protobuf, v2_frame};
+use super::{AggregatedSpec, Dialect, Release, bytes, custom, definitions, empty_v2_document, hash, paths, protobuf};
 use crate::builtin::Schemas;
 
 /// The members of the document that fragments add to.
@@ -41,7 +41,7 @@ struct Entry {
 
 /// The OpenAPI v2 document. It shares its memory with the fragments.
 #[derive(Debug)]
-pub struct V2Pieces {
+pub struct ChunkedV2Document {
     /// The chunks whose concatenation is the document.
     pub pieces: Arc<[Bytes]>,
     /// A hash of the contents, which serves as the ETag.
@@ -74,7 +74,7 @@ impl V2Fragment {
     fn new(encoding: V2Encoding, sections: [&Map<String, Value>; 2]) -> Self {
         let entry = |section: &str, name: &String, value: &Value| {
             let encoded = match encoding {
-                V2Encoding::Json => [&json_name(name)[..], &bytes(value)].concat(),
+                V2Encoding::Json => [&json_member_prefix(name)[..], &bytes(value)].concat(),
                 V2Encoding::Protobuf => protobuf::section_entry(section, name, value),
             };
             Entry { name: name.clone(), digest: Sha256::digest(&encoded).into(), encoded: encoded.into() }
@@ -85,19 +85,19 @@ impl V2Fragment {
 }
 
 /// Returns what precedes the value of an object's member that is not the first.
-fn json_name(name: &str) -> Vec<u8> {
+fn json_member_prefix(name: &str) -> Vec<u8> {
     format!(",{}:", Value::from(name)).into_bytes()
 }
 
 impl Release<'_> {
     /// Joins fragments of the given encoding. Of several paths or definitions with one name, the first is used.
-    pub fn v2_pieces(self, encoding: V2Encoding, fragments: &[&V2Fragment]) -> V2Pieces {
-        let frame = v2_frame(self);
+    pub fn assemble_v2(self, encoding: V2Encoding, fragments: &[&V2Fragment]) -> ChunkedV2Document {
+        let frame = empty_v2_document(self);
         let (mut pieces, mut hashed) = (Vec::<Bytes>::new(), bytes(&frame));
         for (name, value) in frame.as_object().into_iter().flatten() {
             let Some(section) = SECTIONS.iter().position(|section| section == name) else {
                 pieces.push(match encoding {
-                    V2Encoding::Json => [json_name(name), bytes(value)].concat().into(),
+                    V2Encoding::Json => [json_member_prefix(name), bytes(value)].concat().into(),
                     V2Encoding::Protobuf => protobuf::encode_member(name, value).into(),
                 });
                 continue;
@@ -110,8 +110,8 @@ impl Release<'_> {
             let mut encoded: Vec<Bytes> = entries.values().map(|entry| entry.encoded.clone()).collect();
             let head = match encoding {
                 V2Encoding::Json => {
-                    enclose(&mut encoded);
-                    json_name(name)
+                    wrap_in_braces(&mut encoded);
+                    json_member_prefix(name)
                 }
                 V2Encoding::Protobuf => protobuf::section_head(name, encoded.iter().map(Bytes::len).sum()),
             };
@@ -119,14 +119,14 @@ impl Release<'_> {
             pieces.append(&mut encoded);
         }
         if encoding == V2Encoding::Json {
-            enclose(&mut pieces);
+            wrap_in_braces(&mut pieces);
         }
-        V2Pieces { pieces: pieces.into(), hash: hash(&hashed) }
+        ChunkedV2Document { pieces: pieces.into(), hash: hash(&hashed) }
     }
 }
 
 /// Makes a JSON object of members that each begin with a comma.
-fn enclose(members: &mut Vec<Bytes>) {
+fn wrap_in_braces(members: &mut Vec<Bytes>) {
     if let Some(first) = members.first_mut() {
         *first = first.slice(1..);
     }

@@ -16,7 +16,7 @@ const PATCH_TYPES: &[&str] =
     &["application/json-patch+json", "application/merge-patch+json", STRATEGIC, "application/apply-patch+yaml"];
 
 /// The query parameters of a list request. The first and the last are for watches only.
-const LISTING: &[&str] = &[
+const LIST_PARAMETERS: &[&str] = &[
     "allowWatchBookmarks",
     "continue",
     "fieldSelector",
@@ -29,9 +29,9 @@ const LISTING: &[&str] = &[
     "watch",
 ];
 
-const DELETING: &[&str] = &["dryRun", "gracePeriodSeconds", "orphanDependents", "propagationPolicy"];
+const DELETE_PARAMETERS: &[&str] = &["dryRun", "gracePeriodSeconds", "orphanDependents", "propagationPolicy"];
 const LOG: &[&str] = &["container", "follow", "limitBytes", "previous", "sinceSeconds", "tailLines", "timestamps"];
-const EXEC: &[&str] = &["command", "container", "stderr", "stdin", "stdout", "tty"];
+const EXEC_PARAMETERS: &[&str] = &["command", "container", "stderr", "stdin", "stdout", "tty"];
 const STREAM_METHODS: &[&str] = &["get", "post"];
 const PROXY_METHODS: &[&str] = &["delete", "get", "head", "options", "patch", "post", "put"];
 
@@ -41,33 +41,33 @@ pub(super) fn render(dialect: Dialect, schemas: &Schemas, rows: &[&Arc<Resource>
         let at = Renderer { dialect, schemas, row };
         let root = if row.group.is_empty() { "/api/v1".to_owned() } else { format!("/apis/{}", row.api_version()) };
         let (collection, scope) = match row.namespaced() {
-            true => (format!("{root}/namespaces/{{namespace}}/{}", row.plural), vec![in_path("namespace")]),
+            true => (format!("{root}/namespaces/{{namespace}}/{}", row.plural), vec![path_parameter("namespace")]),
             false => (format!("{root}/{}", row.plural), Vec::new()),
         };
         if row.namespaced() && row.verbs != Verbs::Create {
             paths.insert(format!("{root}/{}", row.plural), json!({"get": at.read("list", "ForAllNamespaces")}));
         }
-        let named = [scope.clone(), vec![in_path("name")]].concat();
+        let named = [scope.clone(), vec![path_parameter("name")]].concat();
         if row.verbs == Verbs::Stored && row.custom.is_none() {
             paths.extend(at.watch_paths(&root, &collection, &scope, &named));
         }
-        paths.insert(collection.clone(), at.collection(&scope));
+        paths.insert(collection.clone(), at.collection_operations(&scope));
         if row.verbs != Verbs::Create {
-            paths.insert(format!("{collection}/{{name}}"), at.item(&named));
+            paths.insert(format!("{collection}/{{name}}"), at.item_operations(&named));
         }
         for &sub in &row.subresources {
             paths.insert(format!("{collection}/{{name}}/{}", sub.name()), at.subresource(sub, &named));
         }
-        if row.has(Sub::Proxy) {
+        if row.has_subresource(Sub::Proxy) {
             let operations = at.connect_operations(Sub::Proxy, "ProxyWithPath", PROXY_METHODS, &[]);
-            let below = at.with_parameters(operations, &[named, vec![in_path("path")]].concat());
+            let below = at.with_parameters(operations, &[named, vec![path_parameter("path")]].concat());
             paths.insert(format!("{collection}/{{name}}/proxy/{{path}}"), below);
         }
     }
     Value::Object(paths)
 }
 
-fn in_path(name: &'static str) -> (&'static str, &'static str) {
+fn path_parameter(name: &'static str) -> (&'static str, &'static str) {
     ("path", name)
 }
 
@@ -80,17 +80,17 @@ struct Renderer<'a> {
 type Parameters = Vec<(&'static str, &'static str)>;
 
 impl Renderer<'_> {
-    fn collection(&self, scope: &Parameters) -> Value {
+    fn collection_operations(&self, scope: &Parameters) -> Value {
         let mut operations = Map::new();
         if self.row.verbs != Verbs::Create {
             operations.insert("get".to_owned(), self.read("list", ""));
         }
         if self.row.verbs == Verbs::Stored && self.row.delete_collection {
-            let query = [DELETING, &LISTING[1..LISTING.len() - 1]].concat();
+            let query = [DELETE_PARAMETERS, &LIST_PARAMETERS[1..LIST_PARAMETERS.len() - 1]].concat();
             operations.insert("delete".to_owned(), self.delete("deletecollection", "delete collection", &query));
         }
         if self.row.verbs != Verbs::Read {
-            operations.insert("post".to_owned(), self.write("post", "create", &self.own(), ""));
+            operations.insert("post".to_owned(), self.write("post", "create", &self.resource_target(), ""));
         }
         self.with_parameters(operations, scope)
     }
@@ -105,11 +105,11 @@ impl Renderer<'_> {
     ) -> Vec<(String, Value)> {
         let below = |path: &str| format!("{root}/watch{}", path.strip_prefix(root).unwrap_or(path));
         let watch = |action: &str, suffix: &str, parameters: &Parameters| {
-            let mut target = self.own();
+            let mut target = self.resource_target();
             target.definition = Some(definitions::WATCH_EVENT.to_owned());
             let operation = self.operation(action, "watch", &target, suffix, &[]);
             let mut parameters: Vec<Value> = parameters.iter().map(|(at, name)| self.parameter(at, name)).collect();
-            parameters.extend(LISTING.iter().map(|name| self.parameter("query", name)));
+            parameters.extend(LIST_PARAMETERS.iter().map(|name| self.parameter("query", name)));
             json!({"get": operation, "parameters": parameters})
         };
         let mut paths = vec![
@@ -123,13 +123,13 @@ impl Renderer<'_> {
         paths
     }
 
-    fn item(&self, named: &Parameters) -> Value {
-        let own = self.own();
+    fn item_operations(&self, named: &Parameters) -> Value {
+        let own = self.resource_target();
         let operations = [
             ("get", self.read("get", "")),
             ("put", self.write("put", "replace", &own, "")),
             ("patch", self.patch(&own, "")),
-            ("delete", self.delete("delete", "delete", DELETING)),
+            ("delete", self.delete("delete", "delete", DELETE_PARAMETERS)),
         ];
         let reads = |method: &str| method == "get" || self.row.verbs == Verbs::Stored;
         let operations = operations.into_iter().filter(|(method, _)| reads(method));
@@ -150,8 +150,8 @@ impl Renderer<'_> {
             (method.to_owned(), operation)
         };
         let operations = match sub {
-            Sub::Exec => self.connect_operations(sub, &suffix, STREAM_METHODS, EXEC),
-            Sub::Attach => self.connect_operations(sub, &suffix, STREAM_METHODS, &EXEC[1..]),
+            Sub::Exec => self.connect_operations(sub, &suffix, STREAM_METHODS, EXEC_PARAMETERS),
+            Sub::Attach => self.connect_operations(sub, &suffix, STREAM_METHODS, &EXEC_PARAMETERS[1..]),
             Sub::PortForward => self.connect_operations(sub, &suffix, STREAM_METHODS, &["ports"]),
             Sub::Proxy => self.connect_operations(sub, &suffix, PROXY_METHODS, &["path"]),
             _ => sub.verbs().iter().map(plain).collect(),
@@ -166,34 +166,34 @@ impl Renderer<'_> {
         methods.iter().map(|method| ((*method).to_owned(), operation(method))).collect()
     }
 
-    fn subresource_target(&self, sub: Sub) -> Target {
+    fn subresource_target(&self, sub: Sub) -> OperationKind {
         let (group, version, kind) = sub.kind(self.row);
-        let target = Target::new(self.schemas, self.row, &group, &version, &kind);
-        if sub == Sub::Log { Target { definition: None, ..target } } else { target }
+        let target = OperationKind::new(self.schemas, self.row, &group, &version, &kind);
+        if sub == Sub::Log { OperationKind { definition: None, ..target } } else { target }
     }
 
-    fn own(&self) -> Target {
-        Target::new(self.schemas, self.row, &self.row.group, &self.row.version, &self.row.kind)
+    fn resource_target(&self) -> OperationKind {
+        OperationKind::new(self.schemas, self.row, &self.row.group, &self.row.version, &self.row.kind)
     }
 
     /// Renders a `get` or `list` operation.
     fn read(&self, action: &str, suffix: &str) -> Value {
-        let mut target = self.own();
+        let mut target = self.resource_target();
         if action == "get" {
             return self.operation("get", "read", &target, suffix, &[]);
         }
         target.definition = list_name(self.schemas, self.row);
-        self.operation("list", "list", &target, suffix, LISTING)
+        self.operation("list", "list", &target, suffix, LIST_PARAMETERS)
     }
 
-    fn write(&self, action: &str, verb: &str, target: &Target, suffix: &str) -> Value {
+    fn write(&self, action: &str, verb: &str, target: &OperationKind, suffix: &str) -> Value {
         let query = ["dryRun", "fieldManager", "fieldValidation"];
         let mut operation = self.operation(action, verb, target, suffix, &query);
         self.add_body(&mut operation, target.definition.as_deref(), &["*/*"]);
         operation
     }
 
-    fn patch(&self, target: &Target, suffix: &str) -> Value {
+    fn patch(&self, target: &OperationKind, suffix: &str) -> Value {
         let query = ["dryRun", "fieldManager", "fieldValidation", "force"];
         let mut operation = self.operation("patch", "patch", target, suffix, &query);
         // Only built-in kinds support strategic merge patches.
@@ -204,8 +204,8 @@ impl Renderer<'_> {
     }
 
     fn delete(&self, action: &str, verb: &str, query: &[&str]) -> Value {
-        let mut target = self.own();
-        if action != "delete" || !self.row.returns_deleted() {
+        let mut target = self.resource_target();
+        if action != "delete" || !self.row.returns_deleted_object() {
             target.definition = Some(format!("{META}.Status"));
         }
         let mut operation = self.operation(action, verb, &target, "", query);
@@ -215,8 +215,8 @@ impl Renderer<'_> {
 
     /// Generated clients name their methods after the operation ID, in which group and version follow the first word of
     /// `verb`.
-    fn operation(&self, action: &str, verb: &str, target: &Target, suffix: &str, query: &[&str]) -> Value {
-        let group = group_word(self.row);
+    fn operation(&self, action: &str, verb: &str, target: &OperationKind, suffix: &str, query: &[&str]) -> Value {
+        let group = camel_case_group(self.row);
         let tag = format!("{group}_{}", self.row.version);
         let space = if self.row.namespaced() && !suffix.ends_with("ForAllNamespaces") { "Namespaced" } else { "" };
         let (verb, second) = verb.split_once(' ').unwrap_or((verb, ""));
@@ -244,7 +244,7 @@ impl Renderer<'_> {
     }
 
     /// Returns the media types of the response.
-    fn produces(&self, action: &str, target: &Target) -> Vec<&'static str> {
+    fn produces(&self, action: &str, target: &OperationKind) -> Vec<&'static str> {
         if action == "connect" {
             return vec!["*/*"];
         }
@@ -327,12 +327,12 @@ impl Renderer<'_> {
 }
 
 /// The kind that an operation reads or writes.
-struct Target {
+struct OperationKind {
     gvk: Value,
     definition: Option<String>,
 }
 
-impl Target {
+impl OperationKind {
     fn new(schemas: &Schemas, row: &Resource, group: &str, version: &str, kind: &str) -> Self {
         let definition = definitions::name(schemas, row, group, version, kind);
         Self { gvk: gvk(group, version, kind), definition }
@@ -364,7 +364,7 @@ pub(super) fn responses(dialect: Dialect, definition: Option<&str>, action: &str
 }
 
 /// Returns the group as it appears in tags and operation IDs, such as `rbacAuthorization`.
-pub(super) fn group_word(row: &Resource) -> String {
+pub(super) fn camel_case_group(row: &Resource) -> String {
     match &row.custom {
         Some(_) => row.group.split('.').map(capitalized).collect(),
         None if row.group.is_empty() => "core".to_owned(),

@@ -28,8 +28,8 @@ fn unclosed(object: Value) -> Vec<u8> {
 
 impl Release<'_> {
     /// Returns the parts that are the same for all groups. `table` has the built-in resources.
-    pub fn v3_frame(self, schemas: &Schemas, table: &Table, has_scale: bool) -> [Vec<u8>; 3] {
-        let shared = unclosed(definitions::render_for_customs(schemas, table, has_scale));
+    pub fn v3_common_parts(self, schemas: &Schemas, table: &Table, has_scale: bool) -> [Vec<u8>; 3] {
+        let shared = unclosed(definitions::render_crd_dependencies(schemas, table, has_scale));
         let (security, info) =
             (json!({"BearerToken": bearer_token()}), json!({"title": "Kubernetes", "version": self.0}));
         [

@@ -38,10 +38,10 @@ impl Alphabet {
         let runs = starts.into_iter().map(run).collect();
         let letters = standing.into_values().map(|letter| ClassUnicodeRange::new(letter, letter));
         let letters = ClassUnicode::new(letters.chain([ClassUnicodeRange::new('\0', '\x7f')]));
-        Some((Self(runs), narrowed(tree, &letters).to_string()))
+        Some((Self(runs), restrict_classes(tree, &letters).to_string()))
     }
 
-    pub fn spell(&self, text: &str) -> String {
+    pub fn map_to_representatives(&self, text: &str) -> String {
         let run = |letter: char| self.0[..self.0.partition_point(|(start, _)| *start <= letter)].last();
         text.chars().map(|letter| run(letter).map_or(letter, |(_, standing)| *standing)).collect()
     }
@@ -63,17 +63,17 @@ fn collect(tree: &Hir, classes: &mut BTreeSet<Vec<ClassUnicodeRange>>) {
     }
 }
 
-fn narrowed(tree: Hir, letters: &ClassUnicode) -> Hir {
-    let all = |parts: Vec<Hir>| parts.into_iter().map(|part| narrowed(part, letters)).collect();
+fn restrict_classes(tree: Hir, letters: &ClassUnicode) -> Hir {
+    let all = |parts: Vec<Hir>| parts.into_iter().map(|part| restrict_classes(part, letters)).collect();
     match tree.into_kind() {
         HirKind::Class(Class::Unicode(mut class)) => {
             class.intersect(letters);
             Hir::class(Class::Unicode(class))
         }
         HirKind::Repetition(of) => {
-            Hir::repetition(Repetition { sub: Box::new(whole(narrowed(*of.sub, letters))), ..of })
+            Hir::repetition(Repetition { sub: Box::new(wrap_in_group(restrict_classes(*of.sub, letters))), ..of })
         }
-        HirKind::Capture(of) => narrowed(*of.sub, letters),
+        HirKind::Capture(of) => restrict_classes(*of.sub, letters),
         HirKind::Concat(parts) => Hir::concat(all(parts)),
         HirKind::Alternation(parts) => Hir::alternation(all(parts)),
         HirKind::Class(bytes) => Hir::class(bytes),
@@ -84,7 +84,7 @@ fn narrowed(tree: Hir, letters: &ClassUnicode) -> Hir {
 }
 
 /// Without a group `(?:a{2})?` would be printed as `a{2}?`, which is another pattern.
-fn whole(tree: Hir) -> Hir {
+fn wrap_in_group(tree: Hir) -> Hir {
     match tree.kind() {
         HirKind::Repetition(_) => Hir::capture(Capture { index: 1, name: None, sub: Box::new(tree) }),
         _ => tree,
@@ -116,7 +116,11 @@ mod tests {
         ];
         for pattern in patterns {
             let (alphabet, narrow) = Alphabet::of(pattern).expect("few classes");
-            assert_eq!(places(&narrow, &alphabet.spell(text)), places(pattern, text), "{pattern} as {narrow}");
+            assert_eq!(
+                places(&narrow, &alphabet.map_to_representatives(text)),
+                places(pattern, text),
+                "{pattern} as {narrow}"
+            );
         }
     }
 }

@@ -9,11 +9,13 @@ use kubelet_config::flags::Flags;
 use kubelet_config::settings::Settings;
 use serde_json::{Map, Value, json};
 
-use super::translation::{NOT_MOUNTED, Translation, append, set, source_of, take, text};
+use super::translation::{
+    NOT_MOUNTED_WARNING, Translation, append_to_flag, mount_source_of, scalar_text, set_flag, take_field,
+};
 use crate::config::BuiltIn;
-use crate::config::node_settings::PerNode;
+use crate::config::node_settings::NodeOverrides;
 
-const CONTROL_PLANE: [(&str, &str); 3] = [
+const CONTROL_PLANE_COMPONENTS: [(&str, &str); 3] = [
     ("apiServer", "kube-apiserver"),
     ("controllerManager", "kube-controller-manager"),
     ("scheduler", "kube-scheduler"),
@@ -32,7 +34,7 @@ pub fn apply(
     out: &mut Translation,
     path: &str,
     yaml: &str,
-    node: &mut PerNode,
+    node: &mut NodeOverrides,
     is_first: bool,
 ) -> anyhow::Result<bool> {
     let mut applies = true;
@@ -40,22 +42,25 @@ pub fn apply(
         let parsed = daemon::config::yaml::<Value>(&document);
         let mut patch = parsed.map_err(|error| anyhow!("{path}: {}", error.without_snippet()))?;
         ensure!(patch.is_object() || patch.is_null(), "{path} must be a YAML object");
-        let [kind, ..] = ["/kind", "/apiVersion", "/metadata"].map(|pointer| text(&take(&mut patch, pointer)));
+        let [kind, ..] =
+            ["/kind", "/apiVersion", "/metadata"].map(|pointer| scalar_text(&take_field(&mut patch, pointer)));
         if is_first == (kind == "JoinConfiguration") {
             applies = false;
             continue;
         }
         match kind.as_str() {
             "InitConfiguration" | "JoinConfiguration" => {
-                registration(out, &format!("{path}.nodeRegistration"), &mut patch, node);
-                skip_phases(out, path, &take(&mut patch, "/skipPhases"));
+                translate_registration(out, &format!("{path}.nodeRegistration"), &mut patch, node);
+                skip_phases(out, path, &take_field(&mut patch, "/skipPhases"));
             }
-            "ClusterConfiguration" => control_plane(out, path, &mut patch),
-            "KubeletConfiguration" => kubelet(out, path, patch.take()),
-            "KubeProxyConfiguration" => out.proxy_mode(&format!("{path}.mode"), &text(&take(&mut patch, "/mode")))?,
+            "ClusterConfiguration" => translate_control_plane(out, path, &mut patch),
+            "KubeletConfiguration" => translate_kubelet(out, path, patch.take()),
+            "KubeProxyConfiguration" => {
+                out.proxy_mode(&format!("{path}.mode"), &scalar_text(&take_field(&mut patch, "/mode")))?
+            }
             _ => {}
         }
-        out.ignore_rest(path, &patch);
+        out.report_remaining_fields(path, &patch);
     }
     Ok(applies)
 }
@@ -63,8 +68,8 @@ pub fn apply(
 /// Takes extra arguments out of a patch: a map in kubeadm's v1beta3, or a list in v1beta4.
 fn take_args(patch: &mut Value, pointer: &str) -> Vec<(String, String)> {
     match patch.pointer_mut(pointer).filter(|args| args.is_object() || args.is_array()).map(Value::take) {
-        Some(Value::Object(map)) => map.iter().map(|(name, value)| (name.clone(), text(value))).collect(),
-        list => list.iter().flat_map(each).map(|arg| (text(&arg["name"]), text(&arg["value"]))).collect(),
+        Some(Value::Object(map)) => map.iter().map(|(name, value)| (name.clone(), scalar_text(value))).collect(),
+        list => list.iter().flat_map(each).map(|arg| (scalar_text(&arg["name"]), scalar_text(&arg["value"]))).collect(),
     }
 }
 
@@ -81,16 +86,16 @@ fn accepts(out: &mut Translation, path: &str, program: &str, name: &str, value: 
     checked.inspect_err(|reason| out.ignore(path, reason)).is_ok()
 }
 
-fn registration(out: &mut Translation, path: &str, patch: &mut Value, node: &mut PerNode) {
+fn translate_registration(out: &mut Translation, path: &str, patch: &mut Value, node: &mut NodeOverrides) {
     const TAINTS: &str = "register-with-taints";
     if let Some(Value::Array(taints)) =
         patch.pointer_mut("/nodeRegistration/taints").filter(|taints| taints.is_array()).map(Value::take)
     {
         node.kubelet_args.retain(|arg| !arg.starts_with(&format!("--{TAINTS}=")));
         for taint in taints {
-            let [key, value, effect] = ["key", "value", "effect"].map(|field| text(&taint[field]));
+            let [key, value, effect] = ["key", "value", "effect"].map(|field| scalar_text(&taint[field]));
             let equals = if value.is_empty() { "" } else { "=" };
-            append(&mut node.kubelet_args, TAINTS, &format!("{key}{equals}{value}:{effect}"));
+            append_to_flag(&mut node.kubelet_args, TAINTS, &format!("{key}{equals}{value}:{effect}"));
         }
     }
     for (name, value) in take_args(patch, "/nodeRegistration/kubeletExtraArgs") {
@@ -101,17 +106,17 @@ fn registration(out: &mut Translation, path: &str, patch: &mut Value, node: &mut
                 node.labels.extend(pairs.map(|(key, value)| (key.to_owned(), value.to_owned())));
             }
             "feature-gates" => items(&value).for_each(|gate| match out.check_gate("kubelet", gate) {
-                Ok(()) => append(&mut node.kubelet_args, &name, gate),
+                Ok(()) => append_to_flag(&mut node.kubelet_args, &name, gate),
                 Err(reason) => out.ignore(&format!("{path} {gate}"), &reason),
             }),
-            _ if accepts(out, &path, "kubelet", &name, &value) => set(&mut node.kubelet_args, &name, &value),
+            _ if accepts(out, &path, "kubelet", &name, &value) => set_flag(&mut node.kubelet_args, &name, &value),
             _ => {}
         }
     }
 }
 
 fn skip_phases(out: &mut Translation, path: &str, phases: &Value) {
-    for phase in each(phases).map(text) {
+    for phase in each(phases).map(scalar_text) {
         match phase.as_str() {
             "addon/kube-proxy" => out.file.switches.no_proxy = Some(true),
             "addon/coredns" => out.file.config.disable.extend([BuiltIn::Dns]),
@@ -120,23 +125,28 @@ fn skip_phases(out: &mut Translation, path: &str, phases: &Value) {
     }
 }
 
-fn control_plane(out: &mut Translation, path: &str, patch: &mut Value) {
-    for (field, program) in CONTROL_PLANE {
-        let volume = |volume: &Value| (text(&volume["mountPath"]).into(), text(&volume["hostPath"]).into());
-        let volumes: Vec<_> = each(&take(patch, &format!("/{field}/extraVolumes"))).map(volume).collect();
+fn translate_control_plane(out: &mut Translation, path: &str, patch: &mut Value) {
+    for (field, program) in CONTROL_PLANE_COMPONENTS {
+        let volume =
+            |volume: &Value| (scalar_text(&volume["mountPath"]).into(), scalar_text(&volume["hostPath"]).into());
+        let volumes: Vec<_> = each(&take_field(patch, &format!("/{field}/extraVolumes"))).map(volume).collect();
         for (name, value) in take_args(patch, &format!("/{field}/extraArgs")) {
             let path = format!("{path}.{field}.extraArgs.{name}");
             match name.as_str() {
-                "feature-gates" => items(&value).for_each(|gate| out.gate(&format!("{path} {gate}"), &[program], gate)),
+                "feature-gates" => {
+                    items(&value).for_each(|gate| out.add_feature_gate(&format!("{path} {gate}"), &[program], gate))
+                }
                 "runtime-config" => items(&value).for_each(|api| out.runtime_config(&format!("{path} {api}"), api)),
-                _ => match on_host(out, &value, &volumes) {
-                    Some(value) if accepts(out, &path, program, &name, &value) => set(out.args(program), &name, &value),
+                _ => match translate_host_path(out, &value, &volumes) {
+                    Some(value) if accepts(out, &path, program, &name, &value) => {
+                        set_flag(out.args(program), &name, &value)
+                    }
                     Some(_) => {}
                     None if name == "audit-log-path" => {
-                        set(out.args(program), &name, "-");
+                        set_flag(out.args(program), &name, "-");
                         out.ignore(&path, "it is not in extraMounts, so events go to `coxswain logs kube-apiserver`");
                     }
-                    None => out.ignore(&path, NOT_MOUNTED),
+                    None => out.ignore(&path, NOT_MOUNTED_WARNING),
                 },
             }
         }
@@ -144,17 +154,17 @@ fn control_plane(out: &mut Translation, path: &str, patch: &mut Value) {
 }
 
 /// Translates a flag's value for a program on the host. Returns `None` for a path that exists only in kind's node.
-fn on_host(out: &Translation, value: &str, volumes: &[(PathBuf, PathBuf)]) -> Option<String> {
+fn translate_host_path(out: &Translation, value: &str, volumes: &[(PathBuf, PathBuf)]) -> Option<String> {
     if !value.starts_with('/') {
         return Some(value.to_owned());
     }
-    let in_node = source_of(value.as_ref(), volumes).unwrap_or_else(|| value.into());
-    Some(source_of(&in_node, &out.control_plane_mounts)?.display().to_string())
+    let in_node = mount_source_of(value.as_ref(), volumes).unwrap_or_else(|| value.into());
+    Some(mount_source_of(&in_node, &out.control_plane_mounts)?.display().to_string())
 }
 
-fn kubelet(out: &mut Translation, path: &str, mut patch: Value) {
+fn translate_kubelet(out: &mut Translation, path: &str, mut patch: Value) {
     for (name, value) in take_args(&mut patch, "/featureGates") {
-        out.gate(&format!("{path}.featureGates.{name}"), &["kubelet"], &format!("{name}={value}"));
+        out.add_feature_gate(&format!("{path}.featureGates.{name}"), &["kubelet"], &format!("{name}={value}"));
     }
     // A field may be valid only together with a later one, so the second pass decides.
     for is_final in [false, true] {

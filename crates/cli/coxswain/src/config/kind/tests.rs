@@ -66,8 +66,8 @@ fn supported_settings_reach_the_right_node_and_program() -> anyhow::Result<()> {
     assert_eq!(config, serde_json::from_value(expected)?);
     let expected = json!({"kubeletConfig": {"maxParallelImagePulls": 3, "serializeImagePulls": false}, "nodes": {
         "node-1": {
-            "labels": {CONTROL_PLANE: ""}, "mounts": ["/cwd/policy:/in-node:ro"],
-            "kubeletArgs": [format!("--register-with-taints={CONTROL_PLANE}:NoSchedule")],
+            "labels": {CONTROL_PLANE_LABEL: ""}, "mounts": ["/cwd/policy:/in-node:ro"],
+            "kubeletArgs": [format!("--register-with-taints={CONTROL_PLANE_LABEL}:NoSchedule")],
         },
         "node-2": {
             "labels": {"ssd": "true", "a": "1", "b": ""},

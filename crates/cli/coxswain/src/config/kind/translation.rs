@@ -20,7 +20,7 @@ const OPTIONAL_APIS: [&str; 4] = [
     "scheduling.k8s.io/v1alpha2",
     "storagemigration.k8s.io/v1beta1",
 ];
-pub const NOT_MOUNTED: &str = "the file must come from the extraMounts of the first control-plane node";
+pub const NOT_MOUNTED_WARNING: &str = "the file must come from the extraMounts of the first control-plane node";
 
 pub struct Translation {
     pub file: File,
@@ -49,11 +49,11 @@ impl Translation {
     }
 
     /// Reports each value that remains in a patch after the supported ones were taken out.
-    pub fn ignore_rest(&mut self, path: &str, rest: &Value) {
+    pub fn report_remaining_fields(&mut self, path: &str, rest: &Value) {
         match rest {
             Value::Null => {}
             Value::Object(fields) => {
-                fields.iter().for_each(|(name, value)| self.ignore_rest(&format!("{path}.{name}"), value));
+                fields.iter().for_each(|(name, value)| self.report_remaining_fields(&format!("{path}.{name}"), value));
             }
             _ => self.ignore(path, "a local cluster has no such setting"),
         }
@@ -64,10 +64,10 @@ impl Translation {
     }
 
     /// Passes `Name=value` to those of the programs that can honor it.
-    pub fn gate(&mut self, path: &str, programs: &[&str], gate: &str) {
+    pub fn add_feature_gate(&mut self, path: &str, programs: &[&str], gate: &str) {
         let results = Vec::from_iter(programs.iter().map(|program| (program, self.check_gate(program, gate))));
         for (program, _) in results.iter().filter(|(_, result)| result.is_ok()) {
-            append(self.args(program), "feature-gates", gate);
+            append_to_flag(self.args(program), "feature-gates", gate);
         }
         if let Some((_, Err(reason))) = results.last().filter(|_| results.iter().all(|(_, result)| result.is_err())) {
             self.ignore(path, reason);
@@ -79,7 +79,7 @@ impl Translation {
             return Err("the feature gate has no effect".to_owned());
         }
         // Control-plane programs can switch further gates, and check them while they parse their flags.
-        Gates::kubernetes(gate, &[]).map(drop).or_else(|reason| match program {
+        Gates::parse_kubernetes_gates(gate, &[]).map(drop).or_else(|reason| match program {
             "kubelet" | "kube-proxy" => Err(reason),
             _ => (self.check_flag)(program, &format!("--feature-gates={gate}")).or(Err(reason)),
         })
@@ -96,7 +96,7 @@ impl Translation {
         let is_optional = OPTIONAL_APIS.into_iter().any(is_part_of);
         let enables_many = is_on && matches!(name, "api/all" | "api/alpha" | "api/beta");
         if is_optional || enables_many {
-            append(self.args("kube-apiserver"), "runtime-config", entry);
+            append_to_flag(self.args("kube-apiserver"), "runtime-config", entry);
         }
         let reason = format!("the only optional APIs are {}", OPTIONAL_APIS.join(", "));
         self.ignore_if(enables_many || !is_optional && is_on != is_served, path, &reason);
@@ -106,7 +106,7 @@ impl Translation {
         match mode {
             "" => {}
             "none" => self.file.switches.no_proxy = Some(true),
-            "iptables" | "nftables" | "ipvs" => set(self.args("kube-proxy"), "proxy-mode", mode),
+            "iptables" | "nftables" | "ipvs" => set_flag(self.args("kube-proxy"), "proxy-mode", mode),
             _ => bail!("{path} must be iptables, nftables, ipvs or none"),
         }
         self.ignore_if(mode == "ipvs", path, "kube-proxy uses nftables in place of IPVS");
@@ -115,14 +115,14 @@ impl Translation {
 }
 
 /// Sets a flag, and replaces any earlier value.
-pub fn set(args: &mut Vec<String>, flag: &str, value: &str) {
+pub fn set_flag(args: &mut Vec<String>, flag: &str, value: &str) {
     let prefix = format!("--{flag}=");
     args.retain(|arg| !arg.starts_with(&prefix));
     args.push(prefix + value);
 }
 
 /// Adds an item to the comma-separated value of a flag.
-pub fn append(args: &mut Vec<String>, flag: &str, item: &str) {
+pub fn append_to_flag(args: &mut Vec<String>, flag: &str, item: &str) {
     let prefix = format!("--{flag}=");
     match args.iter_mut().find(|arg| arg.starts_with(&prefix)) {
         Some(arg) => arg.extend([",", item]),
@@ -131,12 +131,12 @@ pub fn append(args: &mut Vec<String>, flag: &str, item: &str) {
 }
 
 /// Takes the value at a JSON pointer out of a patch.
-pub fn take(patch: &mut Value, pointer: &str) -> Value {
+pub fn take_field(patch: &mut Value, pointer: &str) -> Value {
     patch.pointer_mut(pointer).map(Value::take).unwrap_or_default()
 }
 
 /// A scalar as text, without quotes.
-pub fn text(value: &Value) -> String {
+pub fn scalar_text(value: &Value) -> String {
     match value {
         Value::Null => String::new(),
         Value::String(text) => text.clone(),
@@ -145,7 +145,7 @@ pub fn text(value: &Value) -> String {
 }
 
 /// Maps a path through the innermost of the mounts that contains it. Each mount is a target and its source.
-pub fn source_of(path: &Path, mounts: &[(PathBuf, PathBuf)]) -> Option<PathBuf> {
+pub fn mount_source_of(path: &Path, mounts: &[(PathBuf, PathBuf)]) -> Option<PathBuf> {
     let containing = mounts.iter().filter(|(target, _)| target.is_absolute() && path.starts_with(target));
     let (target, source) = containing.max_by_key(|(target, _)| target.components().count())?;
     Some(source.components().chain(path.strip_prefix(target).ok()?.components()).collect())

@@ -9,7 +9,7 @@ use clap::Args;
 use crate::config::Host;
 use crate::plan::Plan;
 use crate::step::Step;
-use crate::store_recovery::leases::Replacement;
+use crate::store_recovery::leases::ReplacementStore;
 use crate::{backup, lease_store};
 
 #[derive(Debug, Args)]
@@ -27,14 +27,14 @@ pub struct Leases {
 
 impl Leases {
     pub fn run(self, host: &Host) -> anyhow::Result<()> {
-        let store = lease_store::separate(host)?.context("this node has no separate Lease store")?;
-        let prefix = lease_store::prefix(host);
+        let store = lease_store::separate_store(host)?.context("this node has no separate Lease store")?;
+        let prefix = lease_store::key_prefix(host);
         let in_main = match &self.backup {
-            Some(file) => backup::lease_marker(file, &prefix)?,
-            None => lease_store::marker(host, &lease_store::main(host))
+            Some(file) => backup::lease_location_marker(file, &prefix)?,
+            None => lease_store::read_location_marker(host, &lease_store::main(host))
                 .context("cannot read the main store; during a restore, set --backup")?,
         };
-        if let Some(replacement) = Replacement::open(&store.endpoints, store.tls(), &prefix, in_main)? {
+        if let Some(replacement) = ReplacementStore::open(&store.endpoints, store.tls(), &prefix, in_main)? {
             println!("The lost Leases will not be restored; their holders create new ones. Nothing is overwritten.");
             if self.dry_run {
                 return Ok(());

@@ -28,7 +28,7 @@ impl Quota {
             .run(host, self.dry_run)
             .context("nothing was changed; to go on without a backup, add --skip-backup")?;
         if !self.dry_run {
-            store.make_room()?;
+            store.compact_and_clear_alarm()?;
             println!("The store accepts writes: {}", store.describe()?);
         }
         Ok(())

@@ -37,9 +37,9 @@ pub struct Worker {
 impl Worker {
     pub fn run(self, mut host: Host) -> anyhow::Result<()> {
         ensure!(!host.is_control_plane, "this is a control-plane node: run `kubeadm reset` and join it again");
-        let found = self.fetch(&host).or_else(|error| {
+        let found = self.fetch_kubeadm_config(&host).or_else(|error| {
             println!("[recover] wait for the API server at {}: {error:#}", self.server);
-            retry(self.timeout, || self.fetch(&host))
+            retry(self.timeout, || self.fetch_kubeadm_config(&host))
         });
         let map = found.context("nothing was changed")?;
         let known = ClusterState::cached()?;
@@ -71,11 +71,11 @@ impl Worker {
     }
 
     /// Returns the server's `kubeadm-config`, or `None` if this node's certificate has expired and cannot read it.
-    fn fetch(&self, host: &Host) -> anyhow::Result<Option<Value>> {
+    fn fetch_kubeadm_config(&self, host: &Host) -> anyhow::Result<Option<Value>> {
         let own = certs::embedded(&files::text(paths::etc("kubelet.conf"))?).context("kubelet.conf is damaged")?;
         let api = host.api_at(self.server)?;
         if pki::inspect::facts(&own.cert_pem)?.expired(jiff::Timestamp::now()) {
-            return api.time().map(|_| None);
+            return api.server_time().map(|_| None);
         }
         let map = api.get(cluster_state::PATH)?;
         // A restore registers its API server shortly after starting it.

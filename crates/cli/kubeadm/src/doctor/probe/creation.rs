@@ -4,7 +4,7 @@ use host_setup::rest::each;
 use serde_json::Value;
 
 use super::pod::NAME_PREFIX;
-use crate::doctor::finding::{Finding, names};
+use crate::doctor::finding::{Finding, abbreviate_names};
 
 /// Why the API server did not create a pod.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -53,7 +53,7 @@ impl Rejection {
                     configurations.iter().flat_map(|one| each(&one["webhooks"])).filter(|one| intercepts_pods(one));
                 let suspects = match Vec::from_iter(all.filter_map(|webhook| webhook["name"].as_str())) {
                     none if none.is_empty() => String::new(),
-                    some => format!("; these webhooks may be slow: {}", names(&some)),
+                    some => format!("; these webhooks may be slow: {}", abbreviate_names(&some)),
                 };
                 Finding::fail(format!("the API server did not create a pod within {seconds} s{suspects}"))
             }

@@ -15,7 +15,7 @@ use serde_json::Value;
 
 use crate::doctor::tcp::{self, TIMEOUT as ATTEMPT};
 
-const PAUSE: Duration = Duration::from_millis(200);
+const RETRY_DELAY: Duration = Duration::from_millis(200);
 /// Nothing listens in a probe pod, so any port works. TCP finds more faults than ICMP would.
 const CLOSED_PORT: u16 = 8080;
 
@@ -72,8 +72,8 @@ pub fn retry<T>(deadline: Instant, attempt: impl Fn() -> anyhow::Result<T>) -> a
     let is_timeout =
         |error: &anyhow::Error| error.downcast_ref().is_some_and(|it: &io::Error| it.kind() == io::ErrorKind::TimedOut);
     let mut result = attempt();
-    while result.is_err() && Instant::now() + PAUSE + ATTEMPT < deadline {
-        std::thread::sleep(PAUSE);
+    while result.is_err() && Instant::now() + RETRY_DELAY + ATTEMPT < deadline {
+        std::thread::sleep(RETRY_DELAY);
         match attempt() {
             Err(error) if is_timeout(&error) => {}
             next => result = next,

@@ -14,13 +14,13 @@ pub const NAME_PREFIX: &str = "kubeadm-doctor-";
 /// Bounds the load on a large cluster.
 pub const MAX_NODES: usize = 20;
 /// The kubelet stops a pod this long after the end of its run, in case `doctor` was killed.
-const SPARE_SECONDS: u64 = 30;
+const DEADLINE_MARGIN_SECONDS: u64 = 30;
 /// A finished pod of another run is deleted only after this time, because that run may still read its status.
 const LEFTOVER_AGE: SignedDuration = SignedDuration::from_secs(30);
 
 /// Chooses Ready Linux nodes: this one, even if it is cordoned, and then the newest, which are the most likely to be
 /// broken.
-pub fn choose<'a>(nodes: &'a [Value], own: &str) -> Vec<&'a Value> {
+pub fn choose_nodes<'a>(nodes: &'a [Value], own: &str) -> Vec<&'a Value> {
     let is_usable = |node: &&Value| {
         let system = node["metadata"]["labels"]["kubernetes.io/os"].as_str().unwrap_or("linux");
         has_condition(node, "Ready")
@@ -51,7 +51,7 @@ pub fn manifest(run: &str, node: &Value, sandbox_image: &str, run_seconds: u64) 
             "nodeName": name(node),
             "tolerations": [{"operator": "Exists"}],
             "restartPolicy": "Never",
-            "activeDeadlineSeconds": run_seconds + SPARE_SECONDS,
+            "activeDeadlineSeconds": run_seconds + DEADLINE_MARGIN_SECONDS,
             "terminationGracePeriodSeconds": 0,
             "automountServiceAccountToken": false,
             "enableServiceLinks": false,
@@ -114,7 +114,7 @@ pub fn addresses(pod: &Value) -> impl Iterator<Item = IpAddr> {
 }
 
 /// Returns the latest Warning Event of a pod.
-pub fn warning(pod: &Value, events: &[Value]) -> Option<String> {
+pub fn latest_warning_event(pod: &Value, events: &[Value]) -> Option<String> {
     let own = events.iter().filter(|event| event["involvedObject"]["uid"] == pod["metadata"]["uid"]);
     let event = own.filter(|event| event["type"] == "Warning").max_by_key(|event| event["lastTimestamp"].as_str())?;
     Some(format!("{}: {}", event["reason"].as_str()?, event["message"].as_str()?))
@@ -157,7 +157,7 @@ mod tests {
         nodes[29]["spec"]["unschedulable"] = true.into();
         nodes[28]["status"]["conditions"][0]["status"] = "Unknown".into();
         nodes[27]["metadata"]["labels"]["kubernetes.io/os"] = "windows".into();
-        let chosen = Vec::from_iter(choose(&nodes, "n10").into_iter().map(name));
+        let chosen = Vec::from_iter(choose_nodes(&nodes, "n10").into_iter().map(name));
         assert_eq!((chosen.len(), &chosen[..2], chosen.last()), (MAX_NODES, &["n10", "n18"][..], Some(&"n36")));
     }
 

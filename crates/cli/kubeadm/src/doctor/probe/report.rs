@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use super::pod::{MAX_NODES, State};
-use crate::doctor::finding::{Finding, names};
+use crate::doctor::finding::{Finding, abbreviate_names};
 
 const NO_POLICY: &str = "pass --namespace with one that has no such policy";
 
@@ -30,7 +30,7 @@ impl Report {
 
 /// Groups the nodes whose pods ended in the same state. `total` counts all nodes of the cluster. If any pod failed, no
 /// `ok` finding is returned.
-pub fn start(pods: &[(&str, &State)], total: usize) -> Vec<Finding> {
+pub fn startup_findings(pods: &[(&str, &State)], total: usize) -> Vec<Finding> {
     let mut groups: BTreeMap<(u8, &str), Vec<&str>> = BTreeMap::new();
     for (node, state) in pods {
         let key = match state {
@@ -46,7 +46,7 @@ pub fn start(pods: &[(&str, &State)], total: usize) -> Vec<Finding> {
         groups.remove(&(4, ""));
     }
     let limit = if pods.len() == MAX_NODES && total > MAX_NODES { ", which is the limit" } else { "" };
-    let describe = |((rank, reason), nodes): ((u8, &str), Vec<&str>)| match (rank, names(&nodes)) {
+    let describe = |((rank, reason), nodes): ((u8, &str), Vec<&str>)| match (rank, abbreviate_names(&nodes)) {
         (0, on) => Finding::fail(format!("a pod failed on {on}: {reason}")),
         (1, on) => Finding::fail(format!("a pod did not start in time on {on}: {reason}")),
         (2, on) => Finding::skip(format!("no pod was tried on {on}: {reason}")),
@@ -57,7 +57,7 @@ pub fn start(pods: &[(&str, &State)], total: usize) -> Vec<Finding> {
 }
 
 /// A failure says nothing about the network if a NetworkPolicy may have caused it.
-pub fn traffic(result: Result<String, String>, policy: Option<&str>) -> Finding {
+pub fn traffic_finding(result: Result<String, String>, policy: Option<&str>) -> Finding {
     match (result, policy) {
         (Ok(text), _) => Finding::ok(text),
         (Err(_), Some(policy)) => Finding::skip(format!("NetworkPolicy {policy} isolates the probe pods: {NO_POLICY}")),
@@ -66,14 +66,14 @@ pub fn traffic(result: Result<String, String>, policy: Option<&str>) -> Finding 
 }
 
 /// Summarizes the attempts to reach the pods of other nodes. Each names a node, and has an error if it failed.
-pub fn other_nodes(own: &str, attempts: &[(&str, Option<String>)]) -> Result<String, String> {
+pub fn summarize_cross_node(own: &str, attempts: &[(&str, Option<String>)]) -> Result<String, String> {
     let mut failed: BTreeMap<&str, Vec<&str>> = BTreeMap::new();
     for (node, error) in attempts.iter().filter_map(|(node, error)| Some((*node, error.as_deref()?))) {
         failed.entry(error).or_default().push(node);
     }
     let list = |mut nodes: Vec<&str>| {
         nodes.dedup();
-        names(&nodes)
+        abbreviate_names(&nodes)
     };
     if failed.is_empty() {
         return Ok(format!(
@@ -92,29 +92,32 @@ mod tests {
     #[test]
     fn nodes_with_the_same_result_share_a_line_and_failures_come_first() {
         let (stuck, refused) = (State::Starting("no IP".into()), State::NotRun("denied".into()));
-        let found = start(&[("a", &State::Running), ("b", &stuck), ("c", &refused), ("d", &stuck)], 5);
+        let found = startup_findings(&[("a", &State::Running), ("b", &stuck), ("c", &refused), ("d", &stuck)], 5);
         let expected = [
             Finding::fail("a pod did not start in time on b, d: no IP"),
             Finding::skip("no pod was tried on c: denied"),
         ];
         assert_eq!(found, expected);
         assert_eq!(
-            start(&[("a", &State::Running), ("c", &refused)], 5)[1],
+            startup_findings(&[("a", &State::Running), ("c", &refused)], 5)[1],
             Finding::ok("a pod started on 1 of 5 nodes")
         );
     }
 
     #[test]
     fn a_policy_excuses_only_a_failure() {
-        assert_eq!(traffic(Ok("a".into()), Some("deny")), Finding::ok("a"));
-        assert_eq!(traffic(Err("a".into()), None), Finding::fail("a"));
-        assert!(!traffic(Err("a".into()), Some("deny")).is_problem());
+        assert_eq!(traffic_finding(Ok("a".into()), Some("deny")), Finding::ok("a"));
+        assert_eq!(traffic_finding(Err("a".into()), None), Finding::fail("a"));
+        assert!(!traffic_finding(Err("a".into()), Some("deny")).is_problem());
     }
 
     #[test]
     fn a_node_fails_if_either_of_its_ip_families_does() {
-        assert_eq!(other_nodes("a", &[("b", None), ("b", None)]), Ok("a pod on a reached pods on b".into()));
+        assert_eq!(summarize_cross_node("a", &[("b", None), ("b", None)]), Ok("a pod on a reached pods on b".into()));
         let attempts = [("b", None), ("c", None), ("c", Some("IPv6: timed out".into()))];
-        assert_eq!(other_nodes("a", &attempts), Err("a pod on a cannot reach pods on c (IPv6: timed out)".into()));
+        assert_eq!(
+            summarize_cross_node("a", &attempts),
+            Err("a pod on a cannot reach pods on c (IPv6: timed out)".into())
+        );
     }
 }

@@ -104,6 +104,6 @@ fn report_webhook(cx: &mut Investigation<'_>, name: &str, summary: &str, has_ans
         cx.explain_last_finding(|cx| {
             cx.with_object(&configuration, |cx| service::follow(cx, service.text("/namespace"), service.text("/name")));
         });
-        cx.add_fact_from(first, &format!("Admission webhook {name} needs it"));
+        cx.add_evidence_from(first, &format!("Admission webhook {name} needs it"));
     }
 }

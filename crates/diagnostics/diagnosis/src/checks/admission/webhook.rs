@@ -17,9 +17,9 @@ pub fn check(cx: &mut Investigation<'_>, configuration: &Value) {
         cx.cap_certainty(certainty, |cx| {
             let found = service::follow(cx, target.text("/namespace"), target.text("/name"));
             if let Some(found) = found.filter(|found| !found.has("/spec/externalName") && target.has("/port")) {
-                service::require_port(cx, &found, &target.scalar("/port"), None);
+                service::find_port_or_report(cx, &found, &target.scalar("/port"), None);
             }
         });
-        cx.add_fact_from(first, &format!("Without its server, webhook {} {effect}", webhook.text("/name")));
+        cx.add_evidence_from(first, &format!("Without its server, webhook {} {effect}", webhook.text("/name")));
     }
 }

@@ -3,7 +3,7 @@
 use serde_json::Value;
 
 use crate::checks::containers::container_log;
-use crate::cluster::health::{SLACK_SECONDS, is_unstable};
+use crate::cluster::health::{STATUS_DELAY_SECONDS, is_unstable};
 use crate::cluster::object::{Object as _, containers};
 use crate::cluster::source::SECRET;
 use crate::evidence::events::{Event, Events};
@@ -84,7 +84,7 @@ pub fn check(cx: &mut Investigation<'_>, pod: &Value, status: &Value, events: &E
         | "RegistryUnavailable"
         | "SignatureValidationFailed" => container.report_pull(cx),
         reason if reason.ends_with("Error") => container.report_start(cx, status.at("/state/waiting")),
-        _ if container.waits_for_its_pod() => {}
+        _ if container.waits_for_pod_restart() => {}
         "CrashLoopBackOff" => container.report_exit(cx, last),
         _ if !current.is_null() && container.is_failure(current) => container.report_exit(cx, current),
         _ if keeps_failing && is_unstable(pod, status, cx.now) => container.report_exit(cx, last),
@@ -105,7 +105,7 @@ pub fn suspect_restart(cx: &mut Investigation<'_>, pod: &Value, status: &Value, 
     cx.cap_certainty(certainty, |cx| container.report_exit(cx, status.at("/lastState/terminated")));
     if let Some(problem) = cx.findings.last_mut().filter(|problem| problem.cause == Cause::CrashLoop) {
         problem.cause = Cause::Restarting;
-        problem.summary = format!("{} is running again after an exit", container.title());
+        problem.summary = format!("{} is running again after an exit", container.display_name());
     }
 }
 
@@ -128,7 +128,7 @@ impl<'a> Container<'a> {
         self.pod.items("/spec/initContainers").any(|spec| spec["name"] == self.name)
     }
 
-    fn title(&self) -> String {
+    fn display_name(&self) -> String {
         format!("{} {}", if self.is_init() { "Init container" } else { "Container" }, self.name)
     }
 
@@ -146,7 +146,7 @@ impl<'a> Container<'a> {
     }
 
     /// Whether the container waits for its pod to restart, as after a reboot. Its last exit is then not the cause.
-    fn waits_for_its_pod(&self) -> bool {
+    fn waits_for_pod_restart(&self) -> bool {
         let runs_once = |status: &&Value| {
             self.pod.items("/spec/initContainers").any(|it| it["name"] == status["name"] && !it.has("/restartPolicy"))
         };
@@ -157,13 +157,13 @@ impl<'a> Container<'a> {
         is_due && (lacks_sandbox(self.pod) || is_initializing || was_lost)
     }
 
-    fn event(&self, fragment: &str) -> Option<&Event> {
+    fn event_containing(&self, fragment: &str) -> Option<&Event> {
         self.events.latest(|event| event.container == self.name && event.message.contains(fragment))
     }
 
     fn report_pull(&self, cx: &mut Investigation<'_>) {
         let image = self.spec.text("/image");
-        let event = self.event(&format!("Failed to pull image {image:?}"));
+        let event = self.event_containing(&format!("Failed to pull image {image:?}"));
         let error = event.map_or_else(|| text::reason(self.status.at("/state/waiting")), Event::describe);
         let lowercase = error.replace(&format!("{image:?}"), "").to_lowercase();
         let known = PULL_ERRORS.iter().find(|(fragments, ..)| fragments.iter().any(|part| lowercase.contains(part)));
@@ -184,7 +184,7 @@ impl<'a> Container<'a> {
             }
         }
         let meaning = known.map(|(_, meaning, _)| format!(": {meaning}")).unwrap_or_default();
-        cx.report(Cause::ImagePull, &format!("{} cannot pull image {image}{meaning}", self.title()))
+        cx.report(Cause::ImagePull, &format!("{} cannot pull image {image}{meaning}", self.display_name()))
             .group_by(&format!("{namespace} {image}"))
             .blame(secrets)
             .facts(evidence)
@@ -195,7 +195,7 @@ impl<'a> Container<'a> {
         let hook = self.events.latest(|event| event.container == self.name && event.reason == "FailedPostStartHook");
         let limits = self.spec.at("/resources/limits");
         let is_starved = limits.quantity("/memory").is_some_and(|bytes| bytes < MIN_MEMORY_BYTES);
-        cx.report(Cause::ContainerStart, &format!("{} cannot start", self.title()))
+        cx.report(Cause::ContainerStart, &format!("{} cannot start", self.display_name()))
             .fact(text::reason(state))
             .facts(hook.map(Event::describe))
             .facts(
@@ -221,11 +221,11 @@ impl<'a> Container<'a> {
             .facts(in_memory)
             .facts(defaults.map(|text| format!("Defaults of a LimitRange: {text}")))
             .fact(format!("Exited {ago} ago with code {code} ({}); restart count {restarts}", text::reason(exit)));
-        container_log::attach(cx, self.pod, self.name, !self.status.has("/state/terminated"));
+        container_log::attach_log_evidence(cx, self.pod, self.name, !self.status.has("/state/terminated"));
     }
 
     fn classify_exit<'c>(&self, cx: &'c mut Investigation<'_>, exit: &Value) -> &'c mut Problem {
-        let (title, code) = (self.title(), exit.int("/exitCode"));
+        let (title, code) = (self.display_name(), exit.int("/exitCode"));
         if exit["reason"] == "OOMKilled" {
             let limits = [self.spec, &self.pod["spec"]].map(|of| of.at("/resources/limits/memory").as_str());
             return match limits.into_iter().flatten().next() {
@@ -243,12 +243,12 @@ impl<'a> Container<'a> {
         let explains = |event: &Event| event.age <= started || looks_killed;
         for (probe, cause) in [("Liveness", Cause::LivenessProbe), ("Startup", Cause::StartupProbe)] {
             let kind = probe.to_lowercase();
-            if self.event(&format!("failed {kind} probe")).is_some_and(explains) {
+            if self.event_containing(&format!("failed {kind} probe")).is_some_and(explains) {
                 return cx
                     .report(cause, &format!("{title} is killed because its {kind} probe fails"))
                     .fact(describe_probe(&self.spec[format!("{kind}Probe")]))
-                    .facts(self.event(&format!("{probe} probe ")).map(Event::describe))
-                    .fix(probe_fix(self.event(&format!("{probe} probe "))));
+                    .facts(self.event_containing(&format!("{probe} probe ")).map(Event::describe))
+                    .fix(probe_fix(self.event_containing(&format!("{probe} probe "))));
             }
         }
         let finding = if self.pod.is_finished() || self.restart_policy() == "Never" {
@@ -272,8 +272,8 @@ impl<'a> Container<'a> {
 
     /// Checks a container that runs but is not ready.
     fn check_running(&self, cx: &mut Investigation<'_>) {
-        let (title, uptime) = (self.title(), cx.age(self.status, "/state/running/startedAt"));
-        let failure = |probe| self.event(probe).filter(|event| event.is_warning && event.age <= uptime);
+        let (title, uptime) = (self.display_name(), cx.age(self.status, "/state/running/startedAt"));
+        let failure = |probe| self.event_containing(probe).filter(|event| event.is_warning && event.age <= uptime);
         let finding = if self.is_init() && self.restart_policy() != "Always" {
             if uptime < SLOW_START_SECONDS {
                 return;
@@ -293,7 +293,7 @@ impl<'a> Container<'a> {
             let (probe, event) = (&self.spec["readinessProbe"], failure("Readiness probe "));
             let attempts = probe.int("/failureThreshold").max(probe.int("/successThreshold"));
             let allowed = probe.int("/initialDelaySeconds") + attempts * probe.int("/periodSeconds");
-            if probe.is_null() || (event.is_none() && uptime <= allowed + SLACK_SECONDS) {
+            if probe.is_null() || (event.is_none() && uptime <= allowed + STATUS_DELAY_SECONDS) {
                 return;
             }
             cx.report(Cause::ReadinessProbe, &format!("{title} is running, but its readiness probe fails"))
@@ -302,7 +302,7 @@ impl<'a> Container<'a> {
                 .fix(probe_fix(event))
         };
         finding.fact(format!("The container started {} ago", text::duration(uptime)));
-        container_log::attach(cx, self.pod, self.name, false);
+        container_log::attach_log_evidence(cx, self.pod, self.name, false);
     }
 }
 

@@ -16,7 +16,7 @@ const TAIL_LINES: usize = 10;
 const MAX_MESSAGES: usize = 3;
 const RECENT_SECONDS: i64 = 600;
 
-fn command(pod: &Value, container: &str, previous: bool) -> String {
+fn logs_command(pod: &Value, container: &str, previous: bool) -> String {
     let flag = if previous { " --previous" } else { "" };
     format!("{} -c {}{flag}", kubectl("logs", pod.name(), pod.namespace()), shell_word(container))
 }
@@ -41,7 +41,7 @@ fn withhold_if_unmaskable(
     let is_unsafe = references::may_hold_old_secret(cx, pod, status.and_then(|it| references::started(it, previous)));
     if is_unsafe {
         messages.truncate(1);
-        messages.iter_mut().for_each(|message| references::WITHHELD.clone_into(&mut message.text));
+        messages.iter_mut().for_each(|message| references::WITHHELD_NOTICE.clone_into(&mut message.text));
     }
     is_unsafe
 }
@@ -54,16 +54,16 @@ fn add_as_evidence(problem: &mut Problem, messages: Vec<Message>) {
 }
 
 /// Adds the log's errors, its last lines and the `kubectl logs` command to the last finding.
-pub fn attach(cx: &mut Investigation<'_>, pod: &Value, container: &str, previous: bool) {
+pub fn attach_log_evidence(cx: &mut Investigation<'_>, pod: &Value, container: &str, previous: bool) {
     let text = cx.source.logs(pod.namespace(), pod.name(), container, previous);
     let text = cx.or_unchecked(&format!("the log of container {container} in pod {}", pod.name()), text);
-    let mut messages = log::messages(text.as_deref().unwrap_or_default());
+    let mut messages = log::ranked_error_messages(text.as_deref().unwrap_or_default());
     truncate_and_mask(cx, pod, &mut messages);
     let text =
         text.filter(|text| text.is_empty() || !withhold_if_unmaskable(cx, pod, container, previous, &mut messages));
     let Some(problem) = cx.findings.last_mut() else { return };
     problem.facts(text.as_ref().filter(|text| text.is_empty()).map(|_| "The log is empty".to_owned()));
-    add_as_evidence(problem.next(command(pod, container, previous)), messages);
+    add_as_evidence(problem.next(logs_command(pod, container, previous)), messages);
     problem.logs =
         text.unwrap_or_default().lines().rev().take(TAIL_LINES).map(|line| log::split(line).1.to_owned()).collect();
     problem.logs.reverse();
@@ -71,7 +71,7 @@ pub fn attach(cx: &mut Investigation<'_>, pod: &Value, container: &str, previous
 
 /// What shows, besides the log, that a program works despite its errors.
 #[derive(Clone, Copy, PartialEq)]
-enum State {
+enum HealthEvidence {
     Finished,
     Probed,
     /// One of its ports answers.
@@ -79,22 +79,22 @@ enum State {
     Unconfirmed,
 }
 
-fn certainty_of(message: &Message, state: State, now: Timestamp) -> Option<Certainty> {
+fn certainty_of(message: &Message, state: HealthEvidence, now: Timestamp) -> Option<Certainty> {
     use Failure::{Certificate, Forbidden, Login, NoFile, Setting};
     let is_last = message.lines_after == 0;
     let may_be_from_client = matches!(message.failure, Some(Login | Certificate | NoFile | Forbidden));
     Some(match (message.severity, state) {
         (Severity::Warning, _) if !message.is_ongoing(now) => return None,
-        (Severity::Warning, State::Finished | State::Probed) => Certainty::Advice,
+        (Severity::Warning, HealthEvidence::Finished | HealthEvidence::Probed) => Certainty::Advice,
         (Severity::Warning, _) => {
             let is_minor = matches!(message.failure, None | Some(NoFile | Forbidden | Setting));
-            let is_working = message.is_interleaved && (may_be_from_client || state == State::Serving);
+            let is_working = message.is_interleaved && (may_be_from_client || state == HealthEvidence::Serving);
             if is_minor || is_working { Certainty::Advice } else { Certainty::Latent }
         }
-        _ if message.is_ongoing(now) && state != State::Finished => Certainty::Symptom,
-        (Severity::Fatal, State::Unconfirmed) if is_last => Certainty::Symptom,
-        (Severity::Fatal, State::Serving) if is_last && !may_be_from_client => Certainty::Latent,
-        (Severity::Error, State::Unconfirmed) if is_last && message.may_block_program() => Certainty::Latent,
+        _ if message.is_ongoing(now) && state != HealthEvidence::Finished => Certainty::Symptom,
+        (Severity::Fatal, HealthEvidence::Unconfirmed) if is_last => Certainty::Symptom,
+        (Severity::Fatal, HealthEvidence::Serving) if is_last && !may_be_from_client => Certainty::Latent,
+        (Severity::Error, HealthEvidence::Unconfirmed) if is_last && message.may_block_program() => Certainty::Latent,
         _ if is_last || message.age(now) < RECENT_SECONDS => Certainty::Advice,
         _ => return None,
     })
@@ -105,18 +105,18 @@ pub fn check(cx: &mut Investigation<'_>, pod: &Value, spec: &Value) -> Option<us
     let (name, now) = (spec.text("/name"), cx.now);
     let text =
         cx.or_not_examined("the logs of running containers", cx.source.logs(pod.namespace(), pod.name(), name, false))?;
-    let mut messages = log::messages(&text);
+    let mut messages = log::ranked_error_messages(&text);
     let mut state = if pod.is_finished() {
-        State::Finished
+        HealthEvidence::Finished
     } else if spec.has("/readinessProbe") {
-        State::Probed
+        HealthEvidence::Probed
     } else {
-        State::Unconfirmed
+        HealthEvidence::Unconfirmed
     };
-    if messages.iter().any(|it| certainty_of(it, state, now) > certainty_of(it, State::Serving, now))
+    if messages.iter().any(|it| certainty_of(it, state, now) > certainty_of(it, HealthEvidence::Serving, now))
         && port::is_serving(cx, pod, spec)
     {
-        state = State::Serving;
+        state = HealthEvidence::Serving;
     }
     let certainty_of = |message: &Message| certainty_of(message, state, now);
     let certainty =
@@ -134,6 +134,6 @@ pub fn check(cx: &mut Investigation<'_>, pod: &Value, spec: &Value) -> Option<us
         _ => format!("Container {name} is running, but its log ends with an error"),
     };
     withhold_if_unmaskable(cx, pod, name, false, &mut messages);
-    add_as_evidence(cx.suspect(certainty, Cause::LogErrors, &summary).next(command(pod, name, false)), messages);
+    add_as_evidence(cx.suspect(certainty, Cause::LogErrors, &summary).next(logs_command(pod, name, false)), messages);
     (certainty > Certainty::Advice).then(|| cx.findings.len() - 1)
 }

@@ -24,7 +24,7 @@ pub fn check(cx: &mut Investigation<'_>, program: &Program<'_>) {
     all.extend(program.errors.iter().flat_map(|line| address::find(line)).map(|address| (address, None)));
     let logged = |host: &str| program.errors.iter().find(|line| mentions(line, host));
     all.sort_by_key(|(address, _)| (logged(&address.host).is_none(), !address.is_certain, address.port.is_none()));
-    let network_error = program.error(&[Failure::Network, Failure::DnsLookup]);
+    let network_error = program.first_error(&[Failure::Network, Failure::DnsLookup]);
     // An error such as "download timed out" can be about any of the addresses.
     let is_named = all.iter().any(|(address, _)| logged(&address.host).is_some() && address.service("").is_some());
     // If a DNS problem already explains the logged error, the error does not show that the destination is broken.
@@ -44,7 +44,7 @@ pub fn check(cx: &mut Investigation<'_>, program: &Program<'_>) {
         }
         seen.push(&address.host);
         let first = cx.findings.len();
-        follow(cx, program, address, error.is_some() && !lacks_dns);
+        check_address(cx, program, address, error.is_some() && !lacks_dns);
         let origin = setting.map_or("its log", |setting| &setting.origin);
         for problem in &mut cx.findings[first..] {
             // The client's error is not quoted for a setting that is probably intended.
@@ -61,9 +61,9 @@ fn could_refer_to(error: &str, address: &Address) -> bool {
     address.is_certain && (!address.is_loopback() || error.contains("127.0.0.1") || error.contains("::1"))
 }
 
-fn follow(cx: &mut Investigation<'_>, program: &Program<'_>, address: &Address, has_failed: bool) {
+fn check_address(cx: &mut Investigation<'_>, program: &Program<'_>, address: &Address, has_failed: bool) {
     let (pod, host) = (program.pod, address.host.as_str());
-    let is_unreachable = has_failed && program.error(&[Failure::Network, Failure::DnsLookup]).is_some();
+    let is_unreachable = has_failed && program.first_error(&[Failure::Network, Failure::DnsLookup]).is_some();
     if let Some(alias) = pod.items("/spec/hostAliases").find(|alias| alias.items("/hostnames").any(|name| name == host))
     {
         if is_unreachable {
@@ -155,7 +155,7 @@ fn check_loopback(cx: &mut Investigation<'_>, pod: &Value, address: &Address) {
 }
 
 fn check_external(cx: &mut Investigation<'_>, pod: &Value, address: &Address) {
-    let policies = policy::selecting(cx, pod, Direction::Egress).unwrap_or_default();
+    let policies = policy::isolating_policies(cx, pod, Direction::Egress).unwrap_or_default();
     let rules = policies.iter().flat_map(|policy| policy.items("/spec/egress"));
     let open = Vec::from_iter(
         rules.filter(|rule| address.port.is_none_or(|port| policy::allows_port(rule, port, "TCP", None))),
@@ -166,7 +166,7 @@ fn check_external(cx: &mut Investigation<'_>, pod: &Value, address: &Address) {
     let names = text::list(policies.iter().map(|policy| policy.name()));
     let certainty = if open.is_empty() { Certainty::Certain } else { Certainty::Latent };
     cx.suspect(certainty, Cause::NetworkPolicy, &format!("NetworkPolicy {names} blocks egress to {address}"))
-        .blame(policy::blamed(&policies))
+        .blame(policy::blamed_policies(&policies))
         .fix("Add an egress rule for this port, with an ipBlock that contains the address.")
         .next(Reference::to(&policies[0]).kubectl("describe"));
 }

@@ -1,6 +1,6 @@
 //! Reasons why a program cannot resolve names.
 
-use crate::checks::network::policy::Policies;
+use crate::checks::network::policy::PolicyEvaluator;
 use crate::checks::network::{connection, service};
 use crate::cluster::log::Failure;
 use crate::cluster::object::Object as _;
@@ -16,8 +16,8 @@ pub fn check(cx: &mut Investigation<'_>, program: &Program<'_>) {
     let configured = program::addresses(&program.settings).into_iter().map(|(address, _)| address);
     let mut names = Vec::from_iter(configured.chain(program.errors.iter().flat_map(|line| address::find(line))));
     names.retain(|it| it.is_certain && !it.is_loopback() && it.host.contains(char::is_alphabetic));
-    let lookup_error = program.error(&[Failure::DnsLookup]);
-    let error = lookup_error.or(program.error(&[Failure::Network]).filter(|_| !names.is_empty()));
+    let lookup_error = program.first_error(&[Failure::DnsLookup]);
+    let error = lookup_error.or(program.first_error(&[Failure::Network]).filter(|_| !names.is_empty()));
     let certainty = match error {
         Some(_) => Certainty::Certain,
         None if names.is_empty() => program.certainty(Certainty::Advice),
@@ -59,7 +59,7 @@ pub fn check(cx: &mut Investigation<'_>, program: &Program<'_>) {
         None if certainty == Certainty::Advice => {}
         None => {
             cx.cap_certainty(certainty, |cx| {
-                connection::check_dns(cx, &mut Policies::default(), &connection::as_running(pod))
+                connection::check_dns(cx, &mut PolicyEvaluator::default(), &connection::as_running(pod))
             });
             if lookup_error.is_some() && cx.findings.len() == first {
                 check_resolver(cx, program);

@@ -128,7 +128,7 @@ fn check_age(cx: &mut Investigation<'_>, program: &Program<'_>, object: &Value, 
     };
     if config_drift::last_write(object) > Some(started)
         && (object["kind"] == "Secret"
-            || !config_drift::at(cx.source, CONFIG_MAP, object, started).is_some_and(is_same))
+            || !config_drift::object_at_time(cx.source, CONFIG_MAP, object, started).is_some_and(is_same))
     {
         let (kind, name) = (object.text("/kind"), object.name());
         let summary =

@@ -30,13 +30,13 @@ pub fn check(cx: &mut Investigation<'_>, program: &Program<'_>) {
 
 fn explain(program: &Program<'_>, line: &str) -> Explanation {
     let path = words(line).filter(|word| word.starts_with('/')).last().map(|path| path.trim_end_matches([':', '.']));
-    let specific = log::failure(line).and_then(|failure| match failure {
-        Failure::ReadOnly => read_only(program, path),
-        Failure::Permission => permission(program, line, path),
-        Failure::DiskFull => disk_full(program, path),
-        Failure::NoFile | Failure::Setting => no_file(program, path?),
-        Failure::PortInUse => port_in_use(program),
-        Failure::Login | Failure::Certificate => credentials(program),
+    let specific = log::classify_failure(line).and_then(|failure| match failure {
+        Failure::ReadOnly => explain_read_only(program, path),
+        Failure::Permission => explain_permission_denied(program, line, path),
+        Failure::DiskFull => explain_disk_full(program, path),
+        Failure::NoFile | Failure::Setting => explain_missing_file(program, path?),
+        Failure::PortInUse => explain_port_in_use(program),
+        Failure::Login | Failure::Certificate => explain_auth_failure(program),
         Failure::Memory => Some((
             format!("The container's memory limit is {}", program.spec.at("/resources/limits/memory").as_str()?),
             "Raise the memory limit or the program's heap size.",
@@ -47,7 +47,7 @@ fn explain(program: &Program<'_>, line: &str) -> Explanation {
         )),
         Failure::Forbidden | Failure::DnsLookup | Failure::Network => None,
     });
-    unset_variable(program, line).or(specific)
+    explain_unset_variable(program, line).or(specific)
 }
 
 /// The mount that holds a path.
@@ -76,7 +76,7 @@ fn describe(program: &Program<'_>, mount: &Value) -> String {
     format!("volume {} at mountPath {} ({})", mount.text("/name"), mount.text("/mountPath"), details.join(", "))
 }
 
-fn read_only(program: &Program<'_>, path: Option<&str>) -> Explanation {
+fn explain_read_only(program: &Program<'_>, path: Option<&str>) -> Explanation {
     if let Some(mount) = mount_of(program, path) {
         let fix = "Write to another volume, or remove readOnly. ConfigMap and Secret volumes are always read-only.";
         return Some((format!("The path is in {}", describe(program, mount)), fix));
@@ -88,7 +88,7 @@ fn read_only(program: &Program<'_>, path: Option<&str>) -> Explanation {
         .then_some((evidence, "Mount an emptyDir where the program writes."))
 }
 
-fn permission(program: &Program<'_>, line: &str, path: Option<&str>) -> Explanation {
+fn explain_permission_denied(program: &Program<'_>, line: &str, path: Option<&str>) -> Explanation {
     let fields =
         ["runAsUser", "runAsGroup", "fsGroup", "capabilities", "seccompProfile"].map(|it| (it, program.security(it)));
     let set = fields.iter().filter(|(_, value)| !value.is_null()).map(|(field, value)| format!("{field}: {value}"));
@@ -108,7 +108,7 @@ fn permission(program: &Program<'_>, line: &str, path: Option<&str>) -> Explanat
     })
 }
 
-fn disk_full(program: &Program<'_>, path: Option<&str>) -> Explanation {
+fn explain_disk_full(program: &Program<'_>, path: Option<&str>) -> Explanation {
     let mounts = match mount_of(program, path) {
         None if path.is_some_and(|path| path.starts_with("/dev/shm")) => {
             return Some(("/dev/shm has 64Mi by default".to_owned(), "Mount an emptyDir with medium: Memory there."));
@@ -120,7 +120,7 @@ fn disk_full(program: &Program<'_>, path: Option<&str>) -> Explanation {
     Some((format!("Volumes that can be full: {volumes}"), "Enlarge the volume or the node's disk, or free space."))
 }
 
-fn no_file(program: &Program<'_>, path: &str) -> Explanation {
+fn explain_missing_file(program: &Program<'_>, path: &str) -> Explanation {
     if path.contains("/kubernetes.io/serviceaccount") && mount_of(program, Some(path)).is_none() {
         let evidence = "No token is mounted: the pod or its ServiceAccount sets automountServiceAccountToken: false";
         return Some((evidence.to_owned(), "Set automountServiceAccountToken: true in the pod."));
@@ -147,7 +147,7 @@ fn no_file(program: &Program<'_>, path: &str) -> Explanation {
     (!parts.is_empty()).then(|| (format!("The program wants {path}; {}", parts.join("; ")), fix))
 }
 
-fn port_in_use(program: &Program<'_>) -> Explanation {
+fn explain_port_in_use(program: &Program<'_>) -> Explanation {
     if program.pod.flag("/spec/hostNetwork") {
         let evidence =
             format!("With hostNetwork: true, the pod shares the ports of node {}", program.pod.text("/spec/nodeName"));
@@ -159,13 +159,13 @@ fn port_in_use(program: &Program<'_>) -> Explanation {
     (!others.is_empty()).then_some((evidence, "Give each container of the pod its own port."))
 }
 
-fn credentials(program: &Program<'_>) -> Explanation {
+fn explain_auth_failure(program: &Program<'_>) -> Explanation {
     let secrets = Vec::from_iter(references::objects(program.pod).filter(|it| it.kind == "Secret").map(|it| it.name));
     let evidence = format!("The pod's credentials come from Secret {}", text::list(&secrets));
     (!secrets.is_empty()).then_some((evidence, "Check that they are the ones that the server expects."))
 }
 
-fn unset_variable(program: &Program<'_>, line: &str) -> Explanation {
+fn explain_unset_variable(program: &Program<'_>, line: &str) -> Explanation {
     let lowercase = line.to_lowercase();
     ["not set", "unset", "required", "missing", "defined", "keyerror", "be set", "empty"]
         .iter()

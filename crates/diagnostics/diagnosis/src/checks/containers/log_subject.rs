@@ -23,10 +23,11 @@ pub fn check_resources(cx: &mut Investigation<'_>, program: &Program<'_>) {
             continue;
         }
         let nouns = Vec::from_iter(words(&line).filter(|word| word.len() >= MIN_NOUN_BYTES));
-        let kinds =
-            related::kinds(cx, &|it| it.namespaced && nouns.iter().any(|noun| it.kind.to_lowercase().ends_with(noun)));
+        let kinds = related::custom_kinds(cx, &|it| {
+            it.namespaced && nouns.iter().any(|noun| it.kind.to_lowercase().ends_with(noun))
+        });
         let mut failing = Vec::new();
-        related::entries(cx, &kinds, program.pod.namespace(), &mut |entry| {
+        related::visit_catalog_entries(cx, &kinds, program.pod.namespace(), &mut |entry| {
             failing.extend(entry.failing_object().filter(|it| {
                 [it.name(), it.text("/spec/name")].iter().any(|name| mentions(&line, name))
                     && !status::failures(it).is_empty()

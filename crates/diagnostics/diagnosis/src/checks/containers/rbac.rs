@@ -48,7 +48,7 @@ pub fn check_program(cx: &mut Investigation<'_>, program: &Program<'_>) {
         return;
     }
     let user = format!("system:serviceaccount:{namespace}:{account}");
-    let Some(error) = program.error(&[Failure::Forbidden]) else {
+    let Some(error) = program.first_error(&[Failure::Forbidden]) else {
         if is_own && !cx.is_scan() {
             let is_bound = |binding: &Value| service_accounts(binding).any(|it| it == (namespace, account));
             let bindings = cx.select(ROLE_BINDING.within(namespace), &is_bound).unwrap_or_default();

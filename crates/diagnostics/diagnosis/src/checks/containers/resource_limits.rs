@@ -16,7 +16,7 @@ const VOLUME_FULL: f64 = 0.98;
 /// The share of scheduling periods in which a starved container is throttled.
 const THROTTLED_SHARE: f64 = 0.5;
 /// With fewer CFS periods, the statistics cover only the program's startup.
-const MIN_PERIODS: f64 = 50.0;
+const MIN_CFS_PERIODS: f64 = 50.0;
 /// A CPU limit, in cores, that is too low for most programs.
 const TINY_CPU: f64 = 0.01;
 
@@ -46,7 +46,7 @@ pub fn check(cx: &mut Investigation<'_>, program: &Program<'_>) {
             .next(top.clone());
     }
     let Some(limit) = limits.quantity("/cpu").filter(|limit| *limit > 0.0) else { return };
-    let evidence = used("/cpu").or_else(|| throttling(cx, program));
+    let evidence = used("/cpu").or_else(|| describe_cpu_throttling(cx, program));
     let (certainty, verb) = match evidence {
         // Batch jobs are expected to reach their CPU limit.
         Some(_) if pod.text("/spec/restartPolicy") != "Always" && limit > TINY_CPU => (Certainty::Advice, "is"),
@@ -66,13 +66,13 @@ fn from_kubelet(cx: &mut Investigation<'_>, pod: &Value, path: &str) -> Option<S
     let text = if cx.is_scan() {
         Err("name an object".to_owned())
     } else {
-        cx.source.kubelet(pod.text("/spec/nodeName"), path)
+        cx.source.read_kubelet_path(pod.text("/spec/nodeName"), path)
     };
     cx.or_not_examined("CPU throttling and volume use", text)
 }
 
 /// A program that works in bursts is throttled although its average use is low.
-fn throttling(cx: &mut Investigation<'_>, program: &Program<'_>) -> Option<String> {
+fn describe_cpu_throttling(cx: &mut Investigation<'_>, program: &Program<'_>) -> Option<String> {
     let metrics = from_kubelet(cx, program.pod, "metrics/cadvisor")?;
     let labels = [("container", program.name), ("pod", program.pod.name()), ("namespace", program.pod.namespace())];
     let labels = labels.map(|(label, value)| format!("{label}=\"{value}\""));
@@ -80,7 +80,7 @@ fn throttling(cx: &mut Investigation<'_>, program: &Program<'_>) -> Option<Strin
         let line = metrics.lines().find(|line| line.starts_with(name) && labels.iter().all(|it| line.contains(it)))?;
         line.rsplit_once('}')?.1.split_whitespace().next()?.parse::<f64>().ok()
     };
-    let periods = counter("container_cpu_cfs_periods_total").filter(|periods| *periods >= MIN_PERIODS)?;
+    let periods = counter("container_cpu_cfs_periods_total").filter(|periods| *periods >= MIN_CFS_PERIODS)?;
     let share = counter("container_cpu_cfs_throttled_periods_total")? / periods;
     (share >= THROTTLED_SHARE)
         .then(|| format!("It was throttled in {:.0}% of the periods in which it ran", 100.0 * share))

@@ -14,7 +14,7 @@ use crate::findings::problem::Certainty;
 use crate::findings::report::{Cause, Reference};
 use crate::syntax::text;
 
-const SERVERS: [&str; 2] = ["Prometheus", "PrometheusAgent"];
+const PROMETHEUS_KINDS: [&str; 2] = ["Prometheus", "PrometheusAgent"];
 
 /// Whether a scan must examine all objects of a kind, because none has a status.
 pub fn is_monitor(kind: &Resource) -> bool {
@@ -26,7 +26,7 @@ pub fn check(cx: &mut Investigation<'_>, monitor: &Value) {
     if !cx.is_scan() {
         check_targets(cx, monitor);
     }
-    cx.optional(|cx| check_selected(cx, monitor));
+    cx.optional(|cx| check_selected_by_prometheus(cx, monitor));
 }
 
 fn check_targets(cx: &mut Investigation<'_>, monitor: &Value) -> Option<()> {
@@ -66,10 +66,11 @@ fn check_targets(cx: &mut Investigation<'_>, monitor: &Value) -> Option<()> {
     Some(())
 }
 
-fn check_selected(cx: &mut Investigation<'_>, monitor: &Value) {
+fn check_selected_by_prometheus(cx: &mut Investigation<'_>, monitor: &Value) {
     let field = if monitor["kind"] == "PodMonitor" { "podMonitorSelector" } else { "serviceMonitorSelector" };
     let servers = cx.search_once("Prometheus servers".to_owned(), |cx| {
-        let kinds = related::kinds(cx, &|it| it.group == monitor.group() && SERVERS.contains(&&*it.kind));
+        let kinds =
+            related::custom_kinds(cx, &|it| it.group == monitor.group() && PROMETHEUS_KINDS.contains(&&*it.kind));
         let lists = kinds.iter().map(|kind| cx.select(kind.as_kind().within(""), &|_| true));
         lists.collect::<Option<Vec<_>>>().unwrap_or_default().concat()
     });

@@ -17,7 +17,7 @@ use crate::findings::report::{Cause, Reference};
 
 /// A controller gets this long to process a new object.
 const PROCESSING_SECONDS: i64 = 30;
-const MAX_FOLLOWED: usize = 20;
+const MAX_FOLLOWED_OBJECTS: usize = 20;
 const WORKLOADS: [&str; 5] = ["Deployment", "StatefulSet", "DaemonSet", "Job", "PersistentVolumeClaim"];
 
 pub fn check(cx: &mut Investigation<'_>, object: &Value) {
@@ -31,7 +31,7 @@ pub fn check_status(cx: &mut Investigation<'_>, object: &Value) -> bool {
     let (failures, events) = (status::failures(object), cx.read_optional(|cx| Events::notable_of(cx, object)));
     // Ignore PolicyViolation: Kyverno records other objects' violations as events of a policy that works.
     let warning = events.latest(|it| it.is_warning && it.reason != "PolicyViolation");
-    let is_stopped = status::is_unprocessed(object) && check_unprocessed(cx, object);
+    let is_stopped = status::is_unreconciled(object) && check_unreconciled(cx, object);
     if status::is_suspended(object) {
         cx.note("is suspended");
     }
@@ -41,7 +41,7 @@ pub fn check_status(cx: &mut Investigation<'_>, object: &Value) -> bool {
     }
     // Skip the dependents of a healthy object that the user did not name: they cannot explain the failure, and a
     // scan examines them anyway.
-    let (is_named, progress) = (cx.is_target(), status::progress(object));
+    let (is_named, progress) = (cx.is_requested_object(), status::describe_progress(object));
     let dependents = if is_named || progress.is_some() { dependents(cx, object) } else { Vec::new() };
     if is_named && object.has("/spec/schedule") && !status::is_suspended(object) && check_schedule(cx, object) {
         return false;
@@ -58,7 +58,7 @@ pub fn check_status(cx: &mut Investigation<'_>, object: &Value) -> bool {
             .fact(event.describe());
     }
     if let Some(progress) = progress.filter(|_| !cx.is_scan() && !status::is_suspended(object))
-        && !follow_inputs(cx, object, "")
+        && !follow_references(cx, object, "")
         && !controller::check(cx, object)
     {
         cx.note_unexplained(&progress);
@@ -67,7 +67,7 @@ pub fn check_status(cx: &mut Investigation<'_>, object: &Value) -> bool {
 }
 
 /// Returns whether the controller is down.
-fn check_unprocessed(cx: &mut Investigation<'_>, object: &Value) -> bool {
+fn check_unreconciled(cx: &mut Investigation<'_>, object: &Value) -> bool {
     if controller::check(cx, object) {
         return true;
     }
@@ -83,14 +83,14 @@ fn check_unprocessed(cx: &mut Investigation<'_>, object: &Value) -> bool {
 
 fn report_failures(cx: &mut Investigation<'_>, object: &Value, failures: &[Failure], warning: Option<&Event>) {
     let mut evidence = Vec::from_iter(failures.iter().map(|failure| failure.evidence.clone()));
-    evidence.extend(status::details(object).into_iter().chain(warning.map(Event::describe)));
+    evidence.extend(status::status_details(object).into_iter().chain(warning.map(Event::describe)));
     evidence.retain(|line| !line.is_empty());
     let (first, message) = (cx.findings.len(), evidence.join("\n"));
-    let lacks_input = follow_inputs(cx, object, &message);
+    let lacks_input = follow_references(cx, object, &message);
     let (dependents, is_overall) = (dependents(cx, object), failures.iter().all(|failure| failure.is_overall));
     // Manifests that cannot be applied are not the effect of a broken workload.
     let is_own_failure =
-        is_deployer(object) && failures.iter().all(|it| !it.evidence.is_empty()) && !is_waiting(&message);
+        is_deployer(object) && failures.iter().all(|it| !it.evidence.is_empty()) && !is_readiness_timeout(&message);
     let has_broken_part = cx.finds_cause(|cx| {
         cx.follow_all(if is_own_failure { &[] } else { &dependents });
         follow_children(cx, object, dependents.is_empty());
@@ -98,11 +98,11 @@ fn report_failures(cx: &mut Investigation<'_>, object: &Value, failures: &[Failu
     let is_effect = lacks_input || (has_broken_part && is_overall);
     let main = failures.iter().find(|failure| !failure.is_overall && has_broken_part).unwrap_or(&failures[0]);
     let summary = format!("{} reports {}", Reference::to(object), main.state);
-    if is_effect && !cx.is_target() {
+    if is_effect && !cx.is_requested_object() {
         let fact = evidence.first().map_or(summary, |line| format!("{}: {line}", Reference::to(object)));
-        return cx.add_fact_from(first, &fact);
+        return cx.add_evidence_from(first, &fact);
     }
-    if !is_effect && !status::is_unprocessed(object) {
+    if !is_effect && !status::is_unreconciled(object) {
         // The status may be stale, because the controller has stopped.
         controller::check(cx, object);
     }
@@ -115,17 +115,17 @@ fn report_failures(cx: &mut Investigation<'_>, object: &Value, failures: &[Failu
 }
 
 fn is_deployer(object: &Value) -> bool {
-    operators::is_deployer(object.group(), object.text("/kind"))
+    operators::is_gitops_deployer(object.group(), object.text("/kind"))
 }
 
 /// Whether Flux or Helm gave up waiting for workloads.
-fn is_waiting(message: &str) -> bool {
+fn is_readiness_timeout(message: &str) -> bool {
     let parts = ["HealthCheckFailed", "deadline exceeded", "timeout waiting", "timed out", "stalled resources"];
     parts.iter().any(|part| message.contains(part))
 }
 
 /// Follows the references that can explain `message`. Returns whether any led to a cause.
-fn follow_inputs(cx: &mut Investigation<'_>, object: &Value, message: &str) -> bool {
+fn follow_references(cx: &mut Investigation<'_>, object: &Value, message: &str) -> bool {
     let words = Vec::from_iter(links::words(message).flat_map(|word| word.split('/')));
     let mut reasons = status::conditions(object).map(|it| it.text("/reason"));
     let is_own_failure =
@@ -144,7 +144,7 @@ fn follow_inputs(cx: &mut Investigation<'_>, object: &Value, message: &str) -> b
                 _ => {}
             }
         }
-        for link in links::mentioned(message).iter().filter(|_| !object.has("/spec/kubeConfig")) {
+        for link in links::objects_in_message(message).iter().filter(|_| !object.has("/spec/kubeConfig")) {
             let target = related::find(cx, link, object.group());
             cx.follow_all(target.filter(|it| !is_built_in(it.group()) || WORKLOADS.contains(&&*link.kind)).as_slice());
         }
@@ -173,7 +173,7 @@ fn dependents(cx: &mut Investigation<'_>, object: &Value) -> Vec<Value> {
     let mut all = if is_deployer(object) { Vec::new() } else { conditions::dependents(cx, object) };
     let has_health =
         |link: &&Link| WORKLOADS.contains(&&*link.kind) || link.group.as_ref().is_some_and(|group| !is_built_in(group));
-    for link in links::deployed(object).iter().filter(has_health).take(MAX_FOLLOWED) {
+    for link in links::deployed_objects(object).iter().filter(has_health).take(MAX_FOLLOWED_OBJECTS) {
         let target = related::find(cx, link, object.group());
         all.extend(target.filter(|it| is_built_in(it.group()) || status::needs_attention(it)));
     }
@@ -195,19 +195,19 @@ fn follow_children(cx: &mut Investigation<'_>, parent: &Value, with_ended: bool)
     let mut children = failing_children(cx, parent);
     let last = children.iter().map(status::end_time).max().flatten().filter(|_| with_ended);
     children.retain(|child| status::end_time(child).is_none_or(|time| Some(time) == last));
-    children.truncate(MAX_FOLLOWED);
+    children.truncate(MAX_FOLLOWED_OBJECTS);
     cx.follow_all(&children)
 }
 
 /// Checks the runs of a schedule, such as a backup's, because its own status omits them. Returns whether the next or
 /// the last run has a problem.
 fn check_schedule(cx: &mut Investigation<'_>, schedule: &Value) -> bool {
-    if follow_inputs(cx, schedule, "") {
+    if follow_references(cx, schedule, "") {
         return true;
     }
     let Some(failed) = failing_children(cx, schedule).into_iter().max_by_key(Value::created) else { return false };
     let mut is_last = true;
-    for kind in related::kinds(cx, &|it| it.group == failed.group() && failed["kind"] == it.kind) {
+    for kind in related::custom_kinds(cx, &|it| it.group == failed.group() && failed["kind"] == it.kind) {
         cx.list(kind.as_kind().within(schedule.namespace()), &mut |run| {
             let has_succeeded = status::is_ready(&run) && !status::needs_attention(&run);
             is_last &= !(has_succeeded && is_child(&run, schedule) && run.created() > failed.created());
@@ -223,9 +223,9 @@ fn is_child(object: &Value, parent: &Value) -> bool {
 }
 
 fn failing_children(cx: &mut Investigation<'_>, parent: &Value) -> Vec<Value> {
-    let kinds = related::kinds(cx, &|kind| kind.namespaced && is_same_project(&kind.group, parent.group()));
+    let kinds = related::custom_kinds(cx, &|kind| kind.namespaced && is_same_project(&kind.group, parent.group()));
     let mut children = Vec::new();
-    related::entries(cx, &kinds, parent.namespace(), &mut |entry| {
+    related::visit_catalog_entries(cx, &kinds, parent.namespace(), &mut |entry| {
         children.extend(entry.failing_object_containing(parent.name()).filter(|it| is_child(it, parent)));
     });
     children

@@ -5,7 +5,7 @@ use std::net::IpAddr;
 use netpolicy::plan::Direction;
 use serde_json::{Value, json};
 
-use crate::checks::network::policy::{self, Decision, Endpoint, Policies, addresses};
+use crate::checks::network::policy::{self, Decision, Endpoint, PolicyEvaluator, addresses};
 use crate::checks::network::service;
 use crate::cluster::health;
 use crate::cluster::object::{Object as _, containers, protocol};
@@ -24,17 +24,17 @@ pub fn check(cx: &mut Investigation<'_>, client: &Value, to: &Destination) {
     let namespace = to.namespace.as_deref().unwrap_or(client.namespace());
     let endpoints = match &to.host {
         Host::Service(name) => service::require(cx, namespace, name).and_then(|service| of_service(cx, &service, to)),
-        Host::Address(address) => of_address(cx, *address, to),
+        Host::Address(address) => address_endpoints(cx, *address, to),
         Host::Pod(name) => {
             let lookup = cx.get(POD, namespace, name);
             if let Lookup::Missing = lookup {
                 cx.report(Cause::NoEndpoints, &format!("Pod {name} does not exist in namespace {namespace}"))
                     .next(kubectl("get", "pods", namespace));
             }
-            lookup.found().and_then(|pod| of_pod(cx, &pod, to))
+            lookup.found().and_then(|pod| pod_endpoints(cx, &pod, to))
         }
     };
-    let mut policies = Policies::default();
+    let mut policies = PolicyEvaluator::default();
     for direction in [Direction::Egress, Direction::Ingress] {
         check_direction(cx, &mut policies, client, endpoints.as_deref().unwrap_or_default(), direction);
     }
@@ -52,7 +52,7 @@ pub fn check_service(cx: &mut Investigation<'_>, client: &Value, service: &Value
     let host = Host::Service(service.name().to_owned());
     let to = Destination { host, namespace: None, port: port.map(|port| port.to_string()), protocol: None };
     let (mut endpoints, client, mut policies) =
-        (of_service(cx, service, &to).unwrap_or_default(), as_running(client), Policies::default());
+        (of_service(cx, service, &to).unwrap_or_default(), as_running(client), PolicyEvaluator::default());
     endpoints.retain(|endpoint| addresses(&client).any(|own| own.is_ipv4() == endpoint.address.is_ipv4()));
     for direction in [Direction::Egress, Direction::Ingress] {
         check_direction(cx, &mut policies, &client, &endpoints, direction);
@@ -79,7 +79,7 @@ fn has_address(cx: &mut Investigation<'_>, pod: &Value) -> bool {
     has_address
 }
 
-fn of_pod(cx: &mut Investigation<'_>, pod: &Value, to: &Destination) -> Option<Vec<Endpoint>> {
+fn pod_endpoints(cx: &mut Investigation<'_>, pod: &Value, to: &Destination) -> Option<Vec<Endpoint>> {
     if !has_address(cx, pod) {
         return None;
     }
@@ -101,7 +101,7 @@ fn of_pod(cx: &mut Investigation<'_>, pod: &Value, to: &Destination) -> Option<V
     )
 }
 
-fn of_address(cx: &mut Investigation<'_>, address: IpAddr, to: &Destination) -> Option<Vec<Endpoint>> {
+fn address_endpoints(cx: &mut Investigation<'_>, address: IpAddr, to: &Destination) -> Option<Vec<Endpoint>> {
     let is_service = |service: &Value| service.items("/spec/clusterIPs").any(|ip| ip.text("").parse() == Ok(address));
     if let Some(service) = cx.select(SERVICE.within(""), &is_service)?.pop() {
         return of_service(cx, &service, to);
@@ -127,7 +127,7 @@ fn of_service(cx: &mut Investigation<'_>, service: &Value, to: &Destination) -> 
         return endpoints(cx, service, to.protocol.unwrap_or("TCP"), &|_| number);
     }
     let port = match (&to.port, service.items("/spec/ports").as_slice()) {
-        (Some(port), _) => service::require_port(cx, service, port, to.protocol)?,
+        (Some(port), _) => service::find_port_or_report(cx, service, port, to.protocol)?,
         (None, [only]) => only,
         (None, all) => {
             cx.unchecked(
@@ -157,7 +157,7 @@ fn endpoints(
     proto: &str,
     port: &dyn Fn(&Value) -> Option<u16>,
 ) -> Option<Vec<Endpoint>> {
-    let built_in_dns = api::selector::Selector::parse(netpolicy::dns::SLICES).ok()?;
+    let built_in_dns = api::selector::Selector::parse(netpolicy::dns::DNS_SLICE_SELECTOR).ok()?;
     let mut listed = Vec::new();
     service::ready_endpoints(cx, service, &mut |slice, endpoint| {
         if let (Ok(address), Some(port)) = (endpoint.text("/addresses/0").parse(), port(slice))
@@ -187,7 +187,7 @@ fn endpoints(
 
 fn check_direction(
     cx: &mut Investigation<'_>,
-    policies: &mut Policies,
+    policies: &mut PolicyEvaluator,
     client: &Value,
     endpoints: &[Endpoint],
     direction: Direction,
@@ -226,7 +226,7 @@ fn check_direction(
     .fact(format!("Blocked endpoints ({} of {}): {blocked}", denied.len(), endpoints.len()))
     .facts(denial.evidence.clone())
     .group_by(&format!("{} {} {side} {port}", denial.namespace, text::list(&denial.policies)))
-    .blame(denial.blamed())
+    .blame(denial.blamed_policies())
     .fix(&fix)
     .next(denial.command());
 }
@@ -243,11 +243,12 @@ fn describe_peer(pod: &Value) -> String {
 }
 
 /// Egress policies often allow a Service but not the lookup of its name.
-pub fn check_dns(cx: &mut Investigation<'_>, policies: &mut Policies, client: &Value) -> Option<()> {
+pub fn check_dns(cx: &mut Investigation<'_>, policies: &mut PolicyEvaluator, client: &Value) -> Option<()> {
     if matches!(client.text("/spec/dnsPolicy"), "Default" | "None") {
         return None;
     }
-    let isolating = policy::selecting(cx, client, Direction::Egress).filter(|policies| !policies.is_empty())?;
+    let isolating =
+        policy::isolating_policies(cx, client, Direction::Egress).filter(|policies| !policies.is_empty())?;
     let (port, evidence) = match cx.get(SERVICE, netpolicy::dns::NAMESPACE, "kube-dns").found() {
         Some(service) => {
             let port = service.items("/spec/ports").find(|port| port["port"] == 53 && protocol(port) == "UDP")?;
@@ -276,7 +277,7 @@ pub fn check_dns(cx: &mut Investigation<'_>, policies: &mut Policies, client: &V
     let names = text::list(isolating.iter().map(|policy| policy.name()));
     cx.report(Cause::DNSBlocked, &format!("NetworkPolicy {names} blocks DNS, so the pod cannot resolve names"))
         .group_by(&format!("{} {names}", client.namespace()))
-        .blame(policy::blamed(&isolating))
+        .blame(policy::blamed_policies(&isolating))
         .fix(&format!("Allow UDP and TCP egress on port {port} to k8s-app=kube-dns in kube-system."))
         .next(kubectl("describe networkpolicy", isolating[0].name(), client.namespace()))
         .facts(evidence);

@@ -14,7 +14,7 @@ use crate::syntax::text;
 
 /// Checks one of the Service's pods. Returns whether a policy isolates it.
 pub fn check_backend(cx: &mut Investigation<'_>, service: &Value, ports: &[Value], pod: &Value) -> bool {
-    let policies = policy::selecting(cx, pod, Direction::Ingress).unwrap_or_default();
+    let policies = policy::isolating_policies(cx, pod, Direction::Ingress).unwrap_or_default();
     let targets =
         Vec::from_iter(ports.iter().filter_map(|it| Some((port::number(pod, &it["targetPort"])?, protocol(it)))));
     // If the client pod is known, `connection` evaluates its policies instead.
@@ -30,7 +30,7 @@ pub fn check_backend(cx: &mut Investigation<'_>, service: &Value, ports: &[Value
     }
     let names = text::list(policies.iter().map(|policy| policy.name()));
     let peers = Vec::from_iter(open.iter().flat_map(|rule| rule.items("/from")));
-    let absent: Option<Vec<_>> = peers.iter().map(|peer| absent_peer(cx, pod.namespace(), peer)).collect();
+    let absent: Option<Vec<_>> = peers.iter().map(|peer| describe_unmatched_peer(cx, pod.namespace(), peer)).collect();
     let Some(absent) = absent else {
         if !cx.is_scan() {
             let reason = format!("NetworkPolicy {names} admits only {}; check a client with --to", text::list(&peers));
@@ -51,14 +51,14 @@ pub fn check_backend(cx: &mut Investigation<'_>, service: &Value, ports: &[Value
         .fact(format!("No other pod can reach pod {} of Service {}", pod.name(), service.name()))
         .facts(open.is_empty().then(|| format!("Allowed ports: {}", text::list(allowed))))
         .facts(absent.into_iter().map(|(_, evidence)| evidence))
-        .blame(policy::blamed(&policies))
+        .blame(policy::blamed_policies(&policies))
         .fix("Allow ingress from the clients. Policies apply to the pod's port, not the Service's.")
         .next(Reference::to(&policies[0]).kubectl("describe"));
     true
 }
 
 /// Describes a peer that matches nothing. It may also be a client that has not been deployed yet.
-fn absent_peer(cx: &mut Investigation<'_>, namespace: &str, peer: &Value) -> Option<(Certainty, String)> {
+fn describe_unmatched_peer(cx: &mut Investigation<'_>, namespace: &str, peer: &Value) -> Option<(Certainty, String)> {
     if peer.has("/namespaceSelector") {
         let selector = Selector::from_value(&peer["namespaceSelector"]).ok()?.to_string();
         let mut count = 0;
@@ -82,7 +82,7 @@ pub fn check_policy(cx: &mut Investigation<'_>, policy: &Value) {
                 .fix(&format!("Add {direction} to policyTypes."));
         } else if !cx.is_scan() {
             for peer in policy.items(rules).flat_map(|rule| rule.items(peers)) {
-                if let Some((_, evidence)) = absent_peer(cx, policy.namespace(), peer) {
+                if let Some((_, evidence)) = describe_unmatched_peer(cx, policy.namespace(), peer) {
                     cx.suspect(
                         Certainty::Latent,
                         Cause::NoEffect,

@@ -66,7 +66,7 @@ pub struct Denial {
 
 impl Denial {
     /// Returns the policies that may have caused this denial, as the free function [`blamed_policies`] does.
-    pub fn blamed(&self) -> impl Iterator<Item = Reference> {
+    pub fn blamed_policies(&self) -> impl Iterator<Item = Reference> {
         let names = self.policies.iter().map(String::as_str).chain([""]);
         names.map(|name| Reference::named(NETWORK_POLICY, &self.namespace, name))
     }
@@ -89,12 +89,12 @@ struct Selection {
 
 /// Caches the last selection, which the replicas behind a Service share, and namespaces.
 #[derive(Default)]
-pub struct Policies {
+pub struct PolicyEvaluator {
     last: Option<(String, Option<Selection>)>,
     namespaces: BTreeMap<String, Option<Value>>,
 }
 
-impl Policies {
+impl PolicyEvaluator {
     /// Returns `None` if something could not be checked.
     pub fn decide(
         &mut self,
@@ -121,7 +121,7 @@ impl Policies {
         let names = BTreeSet::from_iter([client].into_iter().chain(&to.pod).chain(dns).map(|it| it.namespace()));
         let namespaces = names.into_iter().map(|name| self.namespace(cx, name, selection.needs_namespace_labels));
         let namespaces = namespaces.collect::<Option<Vec<_>>>()?;
-        let resolved = resolve(client, to, subject, direction, &selection.policies, &namespaces);
+        let resolved = plan_policies(client, to, subject, direction, &selection.policies, &namespaces);
         let policies = cx.or_unchecked("NetworkPolicy", resolved)?;
         if policies.is_empty() {
             let end = if direction == Direction::Egress { "it" } else { "the destination" };
@@ -134,7 +134,7 @@ impl Policies {
     fn selection(&mut self, cx: &mut Investigation<'_>, pod: &Value, direction: Direction) -> Option<Selection> {
         let key = format!("{direction:?} {} {}", pod.namespace(), pod.at("/metadata/labels"));
         self.last.take_if(|(known, _)| *known != key);
-        self.last.get_or_insert_with(|| (key, select(cx, pod, direction))).1.clone()
+        self.last.get_or_insert_with(|| (key, load_selecting_policies(cx, pod, direction))).1.clone()
     }
 
     /// Many users cannot read namespaces, so they are read only if a selector needs more than the name.
@@ -155,7 +155,7 @@ fn selects(policy: &Value, pod: &Value, direction: Direction) -> bool {
 }
 
 /// The policies that isolate a pod, for checks in which the peer is unknown.
-pub fn selecting(cx: &mut Investigation<'_>, pod: &Value, direction: Direction) -> Option<Vec<Value>> {
+pub fn isolating_policies(cx: &mut Investigation<'_>, pod: &Value, direction: Direction) -> Option<Vec<Value>> {
     let mut policies = Vec::new();
     cx.list(NETWORK_POLICY.within(pod.namespace()), &mut |policy| {
         if policies.len() <= MAX_POLICIES && !pod.flag("/spec/hostNetwork") && selects(&policy, pod, direction) {
@@ -170,7 +170,7 @@ pub fn selecting(cx: &mut Investigation<'_>, pod: &Value, direction: Direction) 
 }
 
 /// The policies, and any deleted policy of their namespace, which may have allowed the traffic.
-pub fn blamed(policies: &[Value]) -> impl Iterator<Item = Reference> {
+pub fn blamed_policies(policies: &[Value]) -> impl Iterator<Item = Reference> {
     policies
         .iter()
         .map(Reference::to)
@@ -193,7 +193,7 @@ pub fn is_local(rule: &Value, peers: &str) -> bool {
         && rule.items(peers).all(|peer| !peer.has("/namespaceSelector") && !peer.has("/ipBlock"))
 }
 
-fn select(cx: &mut Investigation<'_>, pod: &Value, direction: Direction) -> Option<Selection> {
+fn load_selecting_policies(cx: &mut Investigation<'_>, pod: &Value, direction: Direction) -> Option<Selection> {
     let (rules, peers) = match direction {
         Direction::Egress => ("/spec/egress", "/to"),
         Direction::Ingress => ("/spec/ingress", "/from"),
@@ -217,7 +217,7 @@ fn select(cx: &mut Investigation<'_>, pod: &Value, direction: Direction) -> Opti
 }
 
 /// Runs kube-podnet's planner on only the client and the destination, and returns the policies that isolate `subject`.
-fn resolve(
+fn plan_policies(
     client: &Value,
     to: &Endpoint,
     subject: &Value,
@@ -227,7 +227,7 @@ fn resolve(
 ) -> Result<Vec<Policy>, String> {
     let pods =
         [client].into_iter().chain(&to.pod).map(|pod| decode(pod).map(Arc::new)).collect::<Result<Vec<_>, _>>()?;
-    let dns = to.dns_slice.as_ref().map(decode).transpose()?.map(|slice| netpolicy::dns::stand_in(&slice));
+    let dns = to.dns_slice.as_ref().map(decode).transpose()?.map(|slice| netpolicy::dns::placeholder_pod(&slice));
     let (pods, dns) = (Pods::new(&pods, namespaces), Pods::new(dns.as_slice(), namespaces));
     let Some(filter) = plan(subject.text("/spec/nodeName"), policies, &pods, &dns).remove(&direction) else {
         return Ok(Vec::new());

@@ -3,7 +3,7 @@
 use serde_json::Value;
 
 use crate::cluster::object::{Object as _, containers, protocol, statuses};
-use crate::cluster::source::Connection;
+use crate::cluster::source::ConnectResult;
 use crate::evidence::investigation::Investigation;
 use crate::evidence::program::{self, Program};
 use crate::evidence::references;
@@ -31,7 +31,7 @@ fn is_unnamed(name: &str) -> bool {
     !name.contains(char::is_alphabetic)
 }
 
-fn connect(cx: &mut Investigation<'_>, pod: &Value, port: u16, name: &str) -> Option<Connection> {
+fn connect(cx: &mut Investigation<'_>, pod: &Value, port: u16, name: &str) -> Option<ConnectResult> {
     // A DNS server would read the TLS handshake as a message length and wait, so the check would time out.
     if port == 53 {
         return None;
@@ -40,7 +40,7 @@ fn connect(cx: &mut Investigation<'_>, pod: &Value, port: u16, name: &str) -> Op
         || name.starts_with("http-")
         || (is_unnamed(name) && matches!(port, 80 | 8000 | 8080));
     let result = cx.or_not_examined(PORT_CHECK, cx.source.connect(pod.namespace(), pod.name(), port, is_http))?;
-    if result == Connection::TimedOut {
+    if result == ConnectResult::TimedOut {
         cx.not_examined(&format!("port {port} of pod {} in {}", pod.name(), pod.namespace()), "no response in time");
         return None;
     }
@@ -51,13 +51,13 @@ fn connect(cx: &mut Investigation<'_>, pod: &Value, port: u16, name: &str) -> Op
 pub fn is_serving(cx: &mut Investigation<'_>, pod: &Value, spec: &Value) -> bool {
     let (ports, _) = configured_ports(cx, pod, std::slice::from_ref(spec), 0);
     let mut results = ports.into_iter().take(MAX_PORTS).filter_map(|port| connect(cx, pod, port, ""));
-    results.any(|result| matches!(result, Connection::Accepted | Connection::Http(..500)))
+    results.any(|result| matches!(result, ConnectResult::Accepted | ConnectResult::Http(..500)))
 }
 
 /// Whether a pod accepts connections on the target of a Service's port, if that can be tested.
 pub fn is_open(cx: &mut Investigation<'_>, pod: &Value, port: &Value) -> Option<bool> {
     let target = number(pod, &port["targetPort"]).filter(|_| protocol(port) == "TCP");
-    target.and_then(|target| connect(cx, pod, target, port.text("/name"))).map(|it| it != Connection::Refused)
+    target.and_then(|target| connect(cx, pod, target, port.text("/name"))).map(|it| it != ConnectResult::Refused)
 }
 
 /// The ports that a pod's declarations and settings mention, and evidence that it binds `port` to loopback.
@@ -92,7 +92,7 @@ fn configured_ports(cx: &mut Investigation<'_>, pod: &Value, specs: &[Value], po
 /// Says where a pod listens instead of on `port`.
 fn describe_listeners(cx: &mut Investigation<'_>, pod: &Value, port: u16) -> Vec<String> {
     let (ports, loopback) = configured_ports(cx, pod, pod.items("/spec/containers").as_slice(), port);
-    let is_open = |port: &u16| connect(cx, pod, *port, "").is_some_and(|it| it != Connection::Refused);
+    let is_open = |port: &u16| connect(cx, pod, *port, "").is_some_and(|it| it != ConnectResult::Refused);
     let open = Vec::from_iter(ports.into_iter().take(MAX_PORTS).filter(is_open));
     loopback
         .into_iter()
@@ -120,7 +120,7 @@ fn report_refused<'c>(cx: &'c mut Investigation<'_>, pod: &Value, port: u16, cer
 
 /// Checks that a ready pod serves the Service's `ports`.
 pub fn check_backend(cx: &mut Investigation<'_>, service: &Value, ports: &[Value], pod: &Value) {
-    if service.is_headless() || ports.is_empty() || !cx.may_sample(PORT_CHECK) {
+    if service.is_headless() || ports.is_empty() || !cx.may_run_expensive_check(PORT_CHECK) {
         return;
     }
     let tcp = ports.iter().filter(|port| protocol(port) == "TCP").take(MAX_PORTS);
@@ -132,22 +132,22 @@ pub fn check_backend(cx: &mut Investigation<'_>, service: &Value, ports: &[Value
         Some((port, target, if is_known { None } else { connect(cx, pod, target, name) }))
     }));
     // Charts often list a port for a feature that is turned off.
-    let all_refused = results.iter().all(|(.., result)| *result == Some(Connection::Refused));
+    let all_refused = results.iter().all(|(.., result)| *result == Some(ConnectResult::Refused));
     for (port, target, result) in results {
         let route = format!("Service {} sends port {} to targetPort {target}", service.name(), port["port"]);
         match result {
-            Some(Connection::Refused) => {
+            Some(ConnectResult::Refused) => {
                 report_refused(cx, pod, target, if all_refused { Certainty::Certain } else { Certainty::Latent })
                     .fact(route);
             }
-            Some(Connection::Silent) => {
+            Some(ConnectResult::Silent) => {
                 let summary = format!("Port {target} accepts connections, but does not answer GET /");
                 cx.suspect(Certainty::Symptom, Cause::HTTPError, &summary)
                     .fact(format!("{route} of pod {}", pod.name()))
                     .fix("The program may hang or be overloaded. Restart it, and add an HTTP liveness probe.")
                     .next(text::kubectl("logs", pod.name(), pod.namespace()));
             }
-            Some(Connection::Http(code @ (500 | 502..=504))) => {
+            Some(ConnectResult::Http(code @ (500 | 502..=504))) => {
                 cx.suspect(
                     Certainty::Latent,
                     Cause::HTTPError,
@@ -181,7 +181,7 @@ pub fn check_program(cx: &mut Investigation<'_>, program: &Program<'_>) {
         }
         cx.findings[index].facts(evidence);
     } else if pod.is_ready() && !cx.is_scan() && !spec.has("/readinessProbe") && !cx.path_has_kind("Service") {
-        let is_closed = |(port, name): &(u16, &str)| connect(cx, pod, *port, name) == Some(Connection::Refused);
+        let is_closed = |(port, name): &(u16, &str)| connect(cx, pod, *port, name) == Some(ConnectResult::Refused);
         if !declared.is_empty() && declared.iter().take(MAX_PORTS).all(is_closed) {
             report_refused(cx, pod, declared[0].0, Certainty::Advice)
                 .fact(format!("Container {} declares it", program.name));

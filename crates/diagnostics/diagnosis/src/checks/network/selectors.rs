@@ -27,13 +27,13 @@ pub fn describe_closest(pod: &Value) -> String {
     format!("The closest pod, {}, has labels {}", pod.name(), text::labels(pod))
 }
 
-pub struct Unmatched {
+pub struct UnmatchedSelector {
     /// Describes a pod that was probably meant.
     pub hint: Option<String>,
 }
 
 /// Returns `None` if a pod matches, or if that is unknown.
-pub fn unmatched(cx: &mut Investigation<'_>, namespace: &str, selector: &Selector) -> Option<Unmatched> {
+pub fn unmatched(cx: &mut Investigation<'_>, namespace: &str, selector: &Selector) -> Option<UnmatchedSelector> {
     let (mut has_match, mut hint) = (selector.is_nothing() || selector.is_everything(), None);
     if !has_match {
         cx.list(POD.within(namespace).labels(&selector.to_string()), &mut |_| has_match = true)?;
@@ -46,7 +46,7 @@ pub fn unmatched(cx: &mut Investigation<'_>, namespace: &str, selector: &Selecto
             hint = Some(describe_closest(&pod));
         }
     });
-    Some(Unmatched { hint })
+    Some(UnmatchedSelector { hint })
 }
 
 /// Checks a NetworkPolicy or PodDisruptionBudget.
@@ -55,7 +55,7 @@ pub fn check(cx: &mut Investigation<'_>, object: &Value) {
     // Skip objects of operators: the status of the custom resource says why it has no pods.
     let is_owned = operators::has_custom_owner(object);
     let Some(selector) = selector.ok().filter(|_| !is_owned) else { return };
-    if let Some(Unmatched { hint }) = unmatched(cx, object.namespace(), &selector)
+    if let Some(UnmatchedSelector { hint }) = unmatched(cx, object.namespace(), &selector)
         && !intentional::is_scaled_to_zero(cx, object.namespace(), &selector)
     {
         let summary = format!("{} {} selects no pods: none matches {selector}", object.text("/kind"), object.name());

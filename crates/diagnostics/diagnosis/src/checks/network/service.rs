@@ -30,7 +30,7 @@ pub fn require(cx: &mut Investigation<'_>, namespace: &str, name: &str) -> Optio
 }
 
 /// Finds a Service's port by name or number, and reports it if there is none.
-pub fn require_port<'s>(
+pub fn find_port_or_report<'s>(
     cx: &mut Investigation<'_>,
     service: &'s Value,
     port: &str,
@@ -68,14 +68,14 @@ pub fn ready_endpoints(
 
 pub fn check(cx: &mut Investigation<'_>, service: &Value) {
     if service.text("/spec/type") == "ExternalName" {
-        cx.optional(|cx| check_alias(cx, service.text("/spec/externalName")));
+        cx.optional(|cx| check_external_name(cx, service.text("/spec/externalName")));
         return cx.note(&format!("is a DNS alias for {} and needs no endpoints", service.text("/spec/externalName")));
     }
     check_backends(cx, service, service.items("/spec/ports").as_slice());
     traffic::check_load_balancer(cx, service);
 }
 
-fn check_alias(cx: &mut Investigation<'_>, target: &str) {
+fn check_external_name(cx: &mut Investigation<'_>, target: &str) {
     if target.parse::<std::net::IpAddr>().is_ok() {
         cx.report(
             Cause::Misconfigured,
@@ -116,7 +116,7 @@ pub fn check_backends(cx: &mut Investigation<'_>, service: &Value, ports: &[Valu
             )
             .fix("Add a selector, or create an EndpointSlice for the Service.");
         } else {
-            traffic::check_manual_ports(cx, service, ports);
+            traffic::check_endpoint_port_names(cx, service, ports);
         }
         return;
     }
@@ -141,7 +141,7 @@ pub fn check_backends(cx: &mut Investigation<'_>, service: &Value, ports: &[Valu
     if pods.ready < pods.active {
         cx.note(&format!("has {} of {} selected pods ready", pods.ready, pods.active));
     }
-    if pods.follow(cx) || has_wrong_port {
+    if pods.diagnose_examples(cx) || has_wrong_port {
         return;
     }
     if lacks_endpoints {
@@ -154,16 +154,16 @@ pub fn check_backends(cx: &mut Investigation<'_>, service: &Value, ports: &[Valu
             if !isolation::check_backend(cx, service, ports, pod) || !cx.is_scan() {
                 let first = cx.findings.len();
                 port::check_backend(cx, service, ports, pod);
-                is_too_wide |= traffic::blame_selector(cx, service, pod, &pods, first).is_some();
+                is_too_wide |= traffic::attribute_to_selector(cx, service, pod, &pods, first).is_some();
             }
         }
         // A scan examines the pods through their workloads.
         if !cx.is_scan() && !cx.is_certainty_capped() {
             if !is_too_wide {
-                traffic::check_workloads(cx, service, &pods);
+                traffic::check_unrelated_pods(cx, service, &pods);
             }
             traffic::check_traffic_policy(cx, service);
-            pods.follow_healthy(cx);
+            pods.diagnose_healthy_pods(cx);
         }
     });
 }
@@ -223,7 +223,7 @@ fn report_no_pods(cx: &mut Investigation<'_>, service: &Value) {
     }
     let (mut best_score, mut closest) = (0, None);
     cx.list(POD.within(namespace), &mut |pod| {
-        let score = similarity(service, &pod) + usize::from(selectors::nearly_matches(&selector, &pod));
+        let score = selector_similarity(service, &pod) + usize::from(selectors::nearly_matches(&selector, &pod));
         if score > best_score && pod.is_active() {
             (best_score, closest) = (score, Some(pod));
         }
@@ -249,7 +249,7 @@ fn report_no_pods(cx: &mut Investigation<'_>, service: &Value) {
 
 /// Follows a Service without pods to the custom resource that should create them. Returns whether that explains it.
 fn follow_operator(cx: &mut Investigation<'_>, service: &Value, summary: &str) -> bool {
-    let Some(operator) = producer::of_pods(cx, service) else {
+    let Some(operator) = producer::pod_producer(cx, service) else {
         let is_owned = operators::has_custom_owner(service);
         return is_owned.then(|| cx.note_unexplained("has no endpoints, and its owner could not be read")).is_some();
     };
@@ -269,7 +269,7 @@ fn follow_operator(cx: &mut Investigation<'_>, service: &Value, summary: &str) -
 
 /// Scores how similar the selector's values are to the pod's label values. A value counts only if at least half of it
 /// matches.
-fn similarity(service: &Value, pod: &Value) -> usize {
+fn selector_similarity(service: &Value, pod: &Value) -> usize {
     let labels = pod.pairs("/metadata/labels");
     let best = |(_, wanted): (&str, &str)| {
         let prefixes =

@@ -45,7 +45,7 @@ pub fn check_load_balancer(cx: &mut Investigation<'_>, service: &Value) {
 }
 
 /// kube-proxy matches the ports of a Service with those of its endpoints by name.
-pub fn check_manual_ports(cx: &mut Investigation<'_>, service: &Value, ports: &[Value]) -> Option<()> {
+pub fn check_endpoint_port_names(cx: &mut Investigation<'_>, service: &Value, ports: &[Value]) -> Option<()> {
     let mut names = BTreeSet::new();
     related::endpoint_slices(cx, service, &mut |slice| {
         names.extend(slice.items("/ports").map(|port| port.scalar("/name")))
@@ -62,7 +62,7 @@ pub fn check_manual_ports(cx: &mut Investigation<'_>, service: &Value, ports: &[
 }
 
 /// Corrects the finding at `index`, if `pod` refuses a port that it does not declare and that another workload serves.
-pub fn blame_selector(
+pub fn attribute_to_selector(
     cx: &mut Investigation<'_>,
     service: &Value,
     pod: &Value,
@@ -96,7 +96,7 @@ pub fn blame_selector(
 }
 
 /// Reports a Service whose selector also matches pods of unrelated workloads.
-pub fn check_workloads(cx: &mut Investigation<'_>, service: &Value, pods: &PodSet) {
+pub fn check_unrelated_pods(cx: &mut Investigation<'_>, service: &Value, pods: &PodSet) {
     let workloads = BTreeSet::from_iter(pods.healthy.iter().map(Reference::workload));
     if workloads.len() > 1 {
         let owners = pods.healthy.iter().map(Reference::workload_or_pod);

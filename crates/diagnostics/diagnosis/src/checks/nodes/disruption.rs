@@ -15,7 +15,7 @@ pub fn check_budget(cx: &mut Investigation<'_>, budget: &Value) {
     let has_failed = budget.condition("DisruptionAllowed", "False").is_some_and(|it| it["reason"] == "SyncFailed");
     if budget.int("/status/expectedPods") == 0 && budget.int("/status/currentHealthy") == 0 && !has_failed {
         cx.note("covers no pods");
-    } else if !has_failed && intentional::is_operator_budget(cx, budget) {
+    } else if !has_failed && intentional::is_operator_managed_pdb(cx, budget) {
         cx.note("protects a primary, which its operator moves during a drain");
     } else if budget.int("/status/disruptionsAllowed") == 0 {
         // Such a budget breaks nothing until a node is drained, so a scan reports it only as a suspicion.
@@ -96,7 +96,7 @@ pub fn check_drain(cx: &mut Investigation<'_>, node: &Value) {
         }
     });
     for (budget, pods) in blocking {
-        if intentional::is_operator_budget(cx, &budget) {
+        if intentional::is_operator_managed_pdb(cx, &budget) {
             cx.note_unexplained(&format!("waits for an operator to move the primary role away from {pods}"));
             continue;
         }
@@ -105,7 +105,7 @@ pub fn check_drain(cx: &mut Investigation<'_>, node: &Value) {
     for PodToEvict { pod, budgets, .. } in to_evict.iter().filter(|it| it.budgets.len() > 1) {
         report_overlap(cx, Certainty::Certain, pod, &text::list(budgets));
     }
-    terminating.follow(cx);
+    terminating.diagnose_examples(cx);
 }
 
 /// Whether the eviction API refuses a running pod.
@@ -133,6 +133,6 @@ fn report(cx: &mut Investigation<'_>, budget: &Value, effect: &str) {
     if healthy < expected
         && let Some(pods) = PodSet::of(cx, budget, &mut |pod| !pod.is_finished())
     {
-        cx.explain_last_finding(|cx| pods.follow(cx));
+        cx.explain_last_finding(|cx| pods.diagnose_examples(cx));
     }
 }

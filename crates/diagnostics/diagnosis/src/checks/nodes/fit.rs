@@ -15,21 +15,21 @@ const MAX_REASON_LINES: usize = 10;
 const MIB: i64 = 1 << 20;
 
 // These costs rank the changes that would let the pod fit; the cheapest is suggested.
-// Lowering a request costs `EDIT_POD_COST` plus the percentage that is cut.
-const UNCORDON: f64 = 100.0;
+// Lowering a request costs `EDIT` plus the percentage that is cut.
+const UNCORDON_COST: f64 = 100.0;
 const EDIT: f64 = 200.0;
 const RESTORE_NODE: f64 = 310.0;
-const TOLERATE: f64 = 330.0;
-const OVERRIDE_PLACEMENT: f64 = 350.0;
-const ADD_CAPACITY: f64 = 400.0;
+const ADD_TOLERATION_COST: f64 = 330.0;
+const OVERRIDE_PLACEMENT_COST: f64 = 350.0;
+const ADD_CAPACITY_COST: f64 = 400.0;
 
-pub struct Analysis {
+pub struct FitAnalysis {
     /// Why nodes are rejected, closest node first.
     pub reasons: Vec<String>,
-    pub closest: Option<Closest>,
+    pub closest: Option<ClosestFitNode>,
 }
 
-pub struct Closest {
+pub struct ClosestFitNode {
     pub node: String,
     pub advice: String,
     pub is_down: bool,
@@ -48,13 +48,13 @@ fn obstacle(reason: &str, change: &str, cost: f64) -> Obstacle {
     Obstacle { reason: reason.to_owned(), change: change.to_owned(), cost }
 }
 
-pub fn analyze(snapshot: &Snapshot, pod: &PodInfo) -> Result<Analysis, String> {
+pub fn analyze(snapshot: &Snapshot, pod: &PodInfo) -> Result<FitAnalysis, String> {
     let mut config = ProfileConfig::default();
     config.multi_point.disabled = SKIPPED_PLUGINS.map(str::to_owned).into();
     let explanation = explain(&Profile::new(&config).map_err(|error| error.to_string())?, snapshot, pod, Some(0));
     if !explanation.anywhere.is_empty() {
         let reasons = explanation.anywhere.iter().map(|(_, reason)| format!("All nodes: {reason}")).collect();
-        return Ok(Analysis { reasons, closest: None });
+        return Ok(FitAnalysis { reasons, closest: None });
     }
     let mut nodes = Vec::from_iter(explanation.nodes.into_iter().filter_map(|opinion| {
         let node = &**snapshot.node(&opinion.node)?;
@@ -65,7 +65,7 @@ pub fn analyze(snapshot: &Snapshot, pod: &PodInfo) -> Result<Analysis, String> {
     let closest = nodes.first().filter(|(_, obstacles)| !obstacles.is_empty()).map(|(node, obstacles)| {
         let changes = Vec::from_iter(obstacles.iter().map(|obstacle| &*obstacle.change)).join("; and ");
         let advice = format!("Smallest change, to fit on {}: {changes}.", node.name);
-        Closest {
+        ClosestFitNode {
             node: node.name.to_string(),
             advice,
             obstacles: obstacles.len(),
@@ -73,10 +73,10 @@ pub fn analyze(snapshot: &Snapshot, pod: &PodInfo) -> Result<Analysis, String> {
             has_pressure: obstacles.iter().any(|it| it.reason.contains("taint node.kubernetes.io/")),
         }
     });
-    Ok(Analysis { reasons: group(&nodes), closest })
+    Ok(FitAnalysis { reasons: group_rejection_reasons(&nodes), closest })
 }
 
-fn group(nodes: &[(&NodeInfo, Vec<Obstacle>)]) -> Vec<String> {
+fn group_rejection_reasons(nodes: &[(&NodeInfo, Vec<Obstacle>)]) -> Vec<String> {
     let (mut groups, mut omitted) = (Vec::<(String, Vec<&str>)>::new(), 0);
     for (node, obstacles) in nodes {
         let reason = match obstacles.as_slice() {
@@ -99,7 +99,7 @@ fn obstacles((plugin, message): &Reason, pod: &PodInfo, node: &NodeInfo) -> Vec<
         "NodeResourcesFit" => return resources(pod, node),
         "TaintToleration" => return taints(pod, node),
         "NodeAffinity" => return node_affinity(pod, node),
-        "NodeUnschedulable" => obstacle("cordoned", "uncordon the node", UNCORDON),
+        "NodeUnschedulable" => obstacle("cordoned", "uncordon the node", UNCORDON_COST),
         "NodePorts" => {
             let used = || node.pods.iter().flat_map(|other| &other.host_ports);
             let taken = pod.host_ports.iter().filter(|port| used().any(|used| used.conflicts_with(port)));
@@ -109,17 +109,17 @@ fn obstacles((plugin, message): &Reason, pod: &PodInfo, node: &NodeInfo) -> Vec<
         "InterPodAffinity" => obstacle(reason, "make the required pod affinity or anti-affinity preferred", EDIT),
         "PodTopologySpread" => obstacle(reason, "set whenUnsatisfiable: ScheduleAnyway on the spread constraint", EDIT),
         "VolumeBinding" | "VolumeZone" => {
-            obstacle(reason, "provide a PersistentVolume that the node can use", ADD_CAPACITY)
+            obstacle(reason, "provide a PersistentVolume that the node can use", ADD_CAPACITY_COST)
         }
-        "VolumeRestrictions" => obstacle(reason, "stop the other pod that uses the volume", ADD_CAPACITY),
-        _ => obstacle(reason, &format!("satisfy the {plugin} filter"), ADD_CAPACITY),
+        "VolumeRestrictions" => obstacle(reason, "stop the other pod that uses the volume", ADD_CAPACITY_COST),
+        _ => obstacle(reason, &format!("satisfy the {plugin} filter"), ADD_CAPACITY_COST),
     }]
 }
 
 fn resources(pod: &PodInfo, node: &NodeInfo) -> Vec<Obstacle> {
     let mut all = Vec::new();
     if node.pods.len() as i64 >= node.allowed_pods {
-        all.push(obstacle("at its pod limit", "remove a pod from the node or raise maxPods", ADD_CAPACITY));
+        all.push(obstacle("at its pod limit", "remove a pod from the node or raise maxPods", ADD_CAPACITY_COST));
     }
     for (name, wanted) in pod.requests.exact.iter() {
         let free = node.allocatable.get(name).saturating_sub(node.requested.get(name)).max(0);
@@ -127,10 +127,10 @@ fn resources(pod: &PodInfo, node: &NodeInfo) -> Vec<Obstacle> {
             continue;
         }
         let cut = 100.0 * (wanted - free) as f64 / wanted as f64;
-        let [wanted, most, total] = [wanted, free, node.allocatable.get(name)].map(|value| amount(name, value));
+        let [wanted, most, total] = [wanted, free, node.allocatable.get(name)].map(|value| format_amount(name, value));
         let reason = format!("insufficient {name} (requested {wanted}, free {most} of {total})");
         all.push(match free {
-            0 => obstacle(&reason, &format!("make {wanted} {name} available on the node"), ADD_CAPACITY),
+            0 => obstacle(&reason, &format!("make {wanted} {name} available on the node"), ADD_CAPACITY_COST),
             _ => obstacle(&reason, &format!("lower the pod's {name} request from {wanted} to {most}"), EDIT + cut),
         });
     }
@@ -138,7 +138,7 @@ fn resources(pod: &PodInfo, node: &NodeInfo) -> Vec<Obstacle> {
 }
 
 /// Bytes are rounded down to MiB, so that a suggested request fits.
-fn amount(resource: &str, value: i64) -> String {
+fn format_amount(resource: &str, value: i64) -> String {
     let is_bytes = matches!(resource, MEMORY | EPHEMERAL_STORAGE) || resource.starts_with("hugepages-");
     match resource {
         CPU => Quantity::from_milli(value, Format::DecimalSi).to_string(),
@@ -164,20 +164,20 @@ fn taints(pod: &PodInfo, node: &NodeInfo) -> Vec<Obstacle> {
             // NodeUnschedulable reports the cordon.
             _ if node.unschedulable && &**key == UNSCHEDULABLE => {}
             Some(condition) => all.push(obstacle(&reason, &format!("resolve the node's {condition}"), RESTORE_NODE)),
-            None => all.push(obstacle(&reason, &format!("tolerate the taint {taint}"), TOLERATE)),
+            None => all.push(obstacle(&reason, &format!("tolerate the taint {taint}"), ADD_TOLERATION_COST)),
         }
     }
     all
 }
 
 /// The reasons why a node's labels, and its taints, exclude a pod.
-pub fn placement(pod: &PodInfo, node: &NodeInfo) -> (Vec<String>, Vec<String>) {
+pub fn label_and_taint_reasons(pod: &PodInfo, node: &NodeInfo) -> (Vec<String>, Vec<String>) {
     [node_affinity(pod, node), taints(pod, node)].map(|all| all.into_iter().map(|it| it.reason).collect()).into()
 }
 
 /// The reasons why a pod would not fit on an empty node, even if the node were healthy and uncordoned.
 pub fn permanent_obstacles(pod: &PodInfo, empty: &NodeInfo) -> Vec<String> {
-    let taints = taints(pod, empty).into_iter().filter(|it| it.cost >= TOLERATE);
+    let taints = taints(pod, empty).into_iter().filter(|it| it.cost >= ADD_TOLERATION_COST);
     resources(pod, empty).into_iter().chain(node_affinity(pod, empty)).chain(taints).map(|it| it.reason).collect()
 }
 
@@ -188,14 +188,14 @@ fn node_affinity(pod: &PodInfo, node: &NodeInfo) -> Vec<Obstacle> {
         let alternative = if node.labels.contains(key) { "" } else { ", or add that label to the node" };
         let change = format!("remove {key}={value} from the nodeSelector{alternative}");
         let actual = node.labels.get(key).map(|actual| format!(" (it has {key}={actual})")).unwrap_or_default();
-        obstacle(&format!("lacks label {key}={value}{actual}"), &change, OVERRIDE_PLACEMENT)
+        obstacle(&format!("lacks label {key}={value}{actual}"), &change, OVERRIDE_PLACEMENT_COST)
     }));
     if let Some(terms) = &affinity.required
         && !terms.iter().any(|term| term.matches(&node.name, &node.labels))
     {
         // A DaemonSet's pod is of no use on another node.
         let is_pinned = pod.owner.as_ref().is_some_and(|owner| &*owner.kind == "DaemonSet");
-        let cost = if is_pinned { f64::INFINITY } else { OVERRIDE_PLACEMENT };
+        let cost = if is_pinned { f64::INFINITY } else { OVERRIDE_PLACEMENT_COST };
         all.push(obstacle("does not match the required node affinity", "relax the required node affinity", cost));
     }
     all

@@ -40,12 +40,12 @@ pub fn find_root_cause(cx: &mut Investigation<'_>, object: &Value, index: usize)
         for plugin in cx.search_once("CNI plugins".to_owned(), search).iter() {
             let mut is_here = |pod: &Value| pod.text("/spec/nodeName") == node && !pod.is_ready();
             let Some(pods) = PodSet::of(cx, plugin, &mut is_here) else { continue };
-            if cx.with_object(plugin, |cx| pods.follow(cx)) {
+            if cx.with_object(plugin, |cx| pods.diagnose_examples(cx)) {
                 let plugin = Reference::to(plugin);
                 let problem = cx.findings[index].fix(&format!("Fix the CNI plugin {plugin} on node {node} first."));
                 problem.meta.is_effect = true;
                 let fact = format!("{plugin} is the CNI plugin, so other pods on node {node} may have no network");
-                cx.add_fact_from(first, &fact);
+                cx.add_evidence_from(first, &fact);
             }
         }
     });

@@ -45,7 +45,7 @@ fn check_pressure(cx: &mut Investigation<'_>, node: &Value) {
 }
 
 /// Returns whether the node is under pressure and was reported.
-pub fn follow_pressure(cx: &mut Investigation<'_>, name: &str) -> bool {
+pub fn report_if_under_pressure(cx: &mut Investigation<'_>, name: &str) -> bool {
     cx.optional(|cx| {
         if let Some(node) = cx.get(NODE, "", name).found() {
             cx.with_object(&node, |cx| check_pressure(cx, &node));
@@ -57,12 +57,12 @@ pub fn follow_pressure(cx: &mut Investigation<'_>, name: &str) -> bool {
 /// rejected the pod.
 pub fn explain_eviction(cx: &mut Investigation<'_>, name: &str, message: &str) {
     if message.contains("The node was low on resource") || message.contains("The node had condition") {
-        cx.explain_last_finding(|cx| follow_pressure(cx, name));
+        cx.explain_last_finding(|cx| report_if_under_pressure(cx, name));
     }
 }
 
 /// Reports a pod's node if it is missing or not Ready, and returns whether it did.
-pub fn follow_readiness(cx: &mut Investigation<'_>, name: &str) -> bool {
+pub fn report_if_not_ready(cx: &mut Investigation<'_>, name: &str) -> bool {
     match cx.get(NODE, "", name) {
         Lookup::Found(node) => cx.with_object(&node, |cx| check_readiness(cx, &node)),
         Lookup::Missing => {

@@ -6,7 +6,7 @@ use serde_json::Value;
 
 use crate::cluster::object::{Object as _, statuses};
 use crate::cluster::source::{NETWORK_POLICY, NODE, POD, SERVICE};
-use crate::cluster::table::Table;
+use crate::cluster::table::ObjectTable;
 use crate::evidence::events::Events;
 use crate::evidence::investigation::Investigation;
 use crate::findings::problem::Certainty;
@@ -26,7 +26,7 @@ const FIX: &str = "Check the host firewall (such as ufw or firewalld), the route
 /// Ready is stale, so those are left out.
 pub fn visit_unhealthy(
     cx: &mut Investigation<'_>,
-    pods: &Table,
+    pods: &ObjectTable,
     visit: &mut dyn FnMut(&mut Investigation<'_>, &Value, &Events),
 ) {
     let all = pods.rows.iter().filter(|row| row.is_unhealthy).map(|row| row.parse(POD));
@@ -46,7 +46,7 @@ fn workload(pod: &Value) -> Reference {
     if pod.has("/metadata/ownerReferences/0/uid") { Reference::workload_or_pod(pod) } else { Reference::to(pod) }
 }
 
-pub fn check_addresses(cx: &mut Investigation<'_>, pods: &Table) {
+pub fn check_duplicate_ips(cx: &mut Investigation<'_>, pods: &ObjectTable) {
     let mut examined = 0;
     for (address, candidates) in &pods.shared_addresses {
         let candidates =
@@ -82,7 +82,7 @@ pub fn check_addresses(cx: &mut Investigation<'_>, pods: &Table) {
 }
 
 /// Reports nodes whose kubelet cannot connect to the pods of several workloads, in place of those pods' probe failures.
-pub fn check_probes(cx: &mut Investigation<'_>, pods: &Table) {
+pub fn check_probes(cx: &mut Investigation<'_>, pods: &ObjectTable) {
     let mut nodes = BTreeMap::<String, Vec<_>>::new();
     visit_unhealthy(cx, pods, &mut |cx, pod, events| {
         let Some(event) = events.latest(|it| it.reason == "Unhealthy") else { return };

@@ -17,7 +17,7 @@ const MAX_CANDIDATES: usize = 5;
 pub fn check(cx: &mut Investigation<'_>, object: &Value) -> bool {
     cx.optional(|cx| {
         let key = format!("controller of {}.{}", object.text("/kind"), object.group());
-        let workloads = cx.search_once(key, |cx| find(cx, object));
+        let workloads = cx.search_once(key, |cx| find_controllers(cx, object));
         if workloads.iter().any(|workload| workload.int("/status/readyReplicas") > 0) {
             return;
         }
@@ -34,17 +34,17 @@ pub fn check(cx: &mut Investigation<'_>, object: &Value) -> bool {
             }
             let effect =
                 format!("{reference} in {} is the controller of {}", reference.namespace, Reference::to(object));
-            cx.add_fact_from(first, &effect);
+            cx.add_evidence_from(first, &effect);
         }
     })
 }
 
-fn find(cx: &mut Investigation<'_>, object: &Value) -> Vec<Value> {
-    let endings = operators::controller(object);
+fn find_controllers(cx: &mut Investigation<'_>, object: &Value) -> Vec<Value> {
+    let endings = operators::controller_name_suffixes(object);
     let mut found =
         endings.map_or(Vec::new(), |all| by_name(cx, &|name| all.split(',').any(|end| name.ends_with(end))));
     if found.is_empty() {
-        found = by_permission(cx, object);
+        found = controllers_by_rbac(cx, object);
     }
     if !found.is_empty() || endings.is_some() {
         return found;
@@ -69,7 +69,7 @@ fn by_name(cx: &mut Investigation<'_>, is_match: &dyn Fn(&str) -> bool) -> Vec<V
 }
 
 /// The workloads whose ServiceAccount has a ClusterRole that names the kind's status subresource for writing.
-fn by_permission(cx: &mut Investigation<'_>, object: &Value) -> Vec<Value> {
+fn controllers_by_rbac(cx: &mut Investigation<'_>, object: &Value) -> Vec<Value> {
     let kinds = cx.catalog.kinds().unwrap_or_default();
     let kind = kinds.iter().find(|it| it.group == object.group() && object["kind"] == it.kind);
     let Some(status) = kind.map(|kind| format!("{}/status", kind.plural)) else { return Vec::new() };

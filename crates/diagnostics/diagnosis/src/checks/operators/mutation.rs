@@ -75,7 +75,7 @@ fn policies(cx: &mut Investigation<'_>, namespace: &str, registry: &str) -> Vec<
         None => policy["spec"].to_string().contains(registry),
     };
     let mut found = Vec::new();
-    for kind in related::kinds(cx, &|it| operators::rows_with("mutator", &it.group, &it.kind).next().is_some()) {
+    for kind in related::custom_kinds(cx, &|it| operators::rows_with("mutator", &it.group, &it.kind).next().is_some()) {
         let query = kind.as_kind().within(if kind.namespaced { namespace } else { "" });
         found.extend(cx.select(query, &mentions).unwrap_or_default().iter().map(Reference::to));
     }

@@ -14,7 +14,7 @@ use crate::syntax::text;
 const MIN_FAILURES: i64 = 3;
 const RECENT_SECONDS: i64 = 120;
 /// A run shorter than this counts as a failed start, not as a periodic restart.
-const STARTED_SECONDS: i64 = 30;
+const MIN_SUCCESSFUL_RUN_SECONDS: i64 = 30;
 
 pub fn check(cx: &mut Investigation<'_>, pod: &Value) {
     let events = Events::notable_of(cx, pod);
@@ -56,7 +56,7 @@ fn check_restarts(cx: &mut Investigation<'_>, pod: &Value, status: &Value, event
     let (uptime, last_run) =
         (cx.age(status, "/state/running/startedAt"), cx.age(exit, "/startedAt") - cx.age(exit, "/finishedAt"));
     let restarts = status.int("/restartCount");
-    let is_periodic = restarts >= MIN_FAILURES && last_run >= STARTED_SECONDS && uptime < 2 * last_run;
+    let is_periodic = restarts >= MIN_FAILURES && last_run >= MIN_SUCCESSFUL_RUN_SECONDS && uptime < 2 * last_run;
     let certainty = match exit.text("/reason") {
         "OOMKilled" if is_periodic => Certainty::Symptom,
         _ if is_periodic && last_run < 6 * STABLE_SECONDS => Certainty::Symptom,

@@ -13,7 +13,7 @@ use crate::findings::report::{Cause, Reference};
 use crate::syntax::text::{self, kubectl};
 
 /// A running scheduler is expected to try a pod within this time.
-const SCHEDULER_SECONDS: i64 = 30;
+const SCHEDULING_TIMEOUT_SECONDS: i64 = 30;
 
 pub fn check(cx: &mut Investigation<'_>, pod: &Value) {
     if pod.has("/spec/schedulingGates/0") {
@@ -31,7 +31,7 @@ pub fn check(cx: &mut Investigation<'_>, pod: &Value) {
         cx.note_unexplained(&format!("is nominated for node {nominated}, and waits for preempted pods or for volumes"));
     } else if let Some(condition) = pod.condition("PodScheduled", "False") {
         report_unschedulable(cx, pod, scheduler, condition);
-    } else if age < SCHEDULER_SECONDS {
+    } else if age < SCHEDULING_TIMEOUT_SECONDS {
         cx.note_unexplained(&format!("is waiting for scheduler {scheduler}"));
     } else {
         cx.report(Cause::NoScheduler, &format!("Scheduler {scheduler} has not processed the pod"))
@@ -51,7 +51,7 @@ fn report_unschedulable(cx: &mut Investigation<'_>, pod: &Value, scheduler: &str
         Err(format!("the rules of scheduler {scheduler} are unknown"))
     };
     let analysis = cx.or_unchecked(&format!("each node for {}", Reference::to(pod)), analysis);
-    let volumes = volume::placement(cx, pod);
+    let volumes = volume::describe_volume_nodes(cx, pod);
     let finding = cx.report(Cause::Unschedulable, "No node can run the pod").fact(message).facts(volumes);
     let required = ["nodeAffinity", "podAffinity", "podAntiAffinity"].into_iter().filter_map(|field| {
         let terms = pod.at("/spec/affinity")[field].get("requiredDuringSchedulingIgnoredDuringExecution")?;
@@ -67,7 +67,7 @@ fn report_unschedulable(cx: &mut Investigation<'_>, pod: &Value, scheduler: &str
         if let Some(name) = pinned.or(pod.at("/spec/nodeSelector/kubernetes.io~1hostname").as_str())
             && matches!(cx.read(NODE, "", name), Ok(Some(_)))
         {
-            cx.explain_last_finding(|cx| node::follow_readiness(cx, name));
+            cx.explain_last_finding(|cx| node::report_if_not_ready(cx, name));
         }
         return;
     };
@@ -76,8 +76,8 @@ fn report_unschedulable(cx: &mut Investigation<'_>, pod: &Value, scheduler: &str
         finding.fix(&closest.advice).next(kubectl("describe node", &closest.node, ""));
         finding.meta.inputs.push(Reference::named(NODE, "", &closest.node));
         let index = cx.findings.len() - 1;
-        let is_impaired = (closest.is_down && node::follow_readiness(cx, &closest.node))
-            || (closest.has_pressure && node::follow_pressure(cx, &closest.node));
+        let is_impaired = (closest.is_down && node::report_if_not_ready(cx, &closest.node))
+            || (closest.has_pressure && node::report_if_under_pressure(cx, &closest.node));
         cx.findings[index].meta.is_effect = is_impaired && closest.obstacles == 1;
     }
 }

@@ -16,7 +16,7 @@ use crate::findings::problem::Certainty;
 use crate::findings::report::Cause;
 use crate::syntax::text;
 
-const HOOK_SECONDS: i64 = 15;
+const STUCK_HOOK_SECONDS: i64 = 15;
 const SETUP_FAILURES: [&str; 8] = [
     "FailedMount",
     "FailedAttachVolume",
@@ -45,9 +45,9 @@ pub fn check(cx: &mut Investigation<'_>, pod: &Value) {
         pending::check(cx, pod);
     } else if pod.is_finished()
         || runs_without_pod_network(cx, pod)
-        || !(node::follow_readiness(cx, pod.text("/spec/nodeName")) || check_node_event(cx, pod))
+        || !(node::report_if_not_ready(cx, pod.text("/spec/nodeName")) || check_node_event(cx, pod))
     {
-        check_on_node(cx, pod);
+        check_scheduled_pod(cx, pod);
     }
 }
 
@@ -59,7 +59,7 @@ fn runs_without_pod_network(cx: &mut Investigation<'_>, pod: &Value) -> bool {
 
 fn check_ready(cx: &mut Investigation<'_>, pod: &Value) {
     statuses(pod).for_each(|status| container::note_restarts(cx, status));
-    let is_sampled = cx.may_sample("the logs, usage and settings of all ready pods");
+    let is_sampled = cx.may_run_expensive_check("the logs, usage and settings of all ready pods");
     references::check_running(cx, pod, is_sampled);
     let first = cx.findings.len();
     cx.optional(|cx| {
@@ -85,7 +85,7 @@ fn check_node_event(cx: &mut Investigation<'_>, pod: &Value) -> bool {
         .is_some()
 }
 
-fn check_on_node(cx: &mut Investigation<'_>, pod: &Value) {
+fn check_scheduled_pod(cx: &mut Investigation<'_>, pod: &Value) {
     let is_starting = (pod.phase() == "Pending" && !statuses(pod).any(has_run)) || container::lacks_sandbox(pod);
     let lacks_config = statuses(pod).any(|status| status.text("/state/waiting/reason") == container::CONFIG_ERROR);
     let lacks_reference = (is_starting || lacks_config) && cx.finds_cause(|cx| references::check(cx, pod));
@@ -106,11 +106,11 @@ fn check_on_node(cx: &mut Investigation<'_>, pod: &Value) {
     references::mask_secrets(cx, pod, first);
     let has_cause = cx.findings[first..].iter().any(|problem| problem.certainty == Certainty::Certain);
     if !has_cause && !lacks_reference && !lacks_volume {
-        check_remaining(cx, pod, &events);
+        check_other_causes(cx, pod, &events);
     }
 }
 
-fn check_remaining(cx: &mut Investigation<'_>, pod: &Value, events: &Events) {
+fn check_other_causes(cx: &mut Investigation<'_>, pod: &Value, events: &Events) {
     let is_running = statuses(pod).any(|status| status.has("/state/running"));
     let failure = events.unresolved(&SETUP_FAILURES, &["Pulling", "Pulled", "Created", "Started"]);
     let mut gates = pod.items("/spec/readinessGates").map(|gate| gate.text("/conditionType"));
@@ -132,7 +132,7 @@ fn check_remaining(cx: &mut Investigation<'_>, pod: &Value, events: &Events) {
         cx.report(Cause::ReadinessGate, &format!("The containers are ready, but readiness gate {gate} is not True"))
             .facts(pod.condition(gate, "False").map(text::condition))
             .fix("Check the controller that sets this condition.");
-    } else if let Some(hook) = stuck_hook(pod, events) {
+    } else if let Some(hook) = container_stuck_in_hook(pod, events) {
         cx.suspect(
             Certainty::Symptom,
             Cause::ContainerStart,
@@ -157,8 +157,8 @@ fn check_remaining(cx: &mut Investigation<'_>, pod: &Value, events: &Events) {
 }
 
 /// The name of a container that was started, but is still not reported as running.
-fn stuck_hook<'a>(pod: &'a Value, events: &Events) -> Option<&'a str> {
-    let created = events.latest(|event| event.reason == "Created").filter(|event| event.age >= HOOK_SECONDS)?;
+fn container_stuck_in_hook<'a>(pod: &'a Value, events: &Events) -> Option<&'a str> {
+    let created = events.latest(|event| event.reason == "Created").filter(|event| event.age >= STUCK_HOOK_SECONDS)?;
     statuses(pod).find(|status| status["name"] == created.container && !status.flag("/started"))?;
     containers(pod)
         .find(|it| it["name"] == created.container && it.has("/lifecycle/postStart"))

@@ -42,7 +42,7 @@ pub fn build(cx: &mut Investigation<'_>, pod: &Value) -> Result<(Snapshot, PodIn
         let Some(node) = nodes.get_mut(other.text("/spec/nodeName")) else { return Ok(()) };
         let other = pod_info(other)?;
         node.requested.add(&other.requests.exact);
-        if interacts(&pod, &other) {
+        if affects_scheduling(&pod, &other) {
             snapshot.add_pod(&node.name, intern(&mut distinct, other));
         } else {
             node.allowed_pods -= 1;
@@ -75,7 +75,7 @@ fn within_limit(count: usize, limit: usize, what: &str) -> Result<(), String> {
 }
 
 /// Whether a filter may need more of `other` than its requests.
-fn interacts(pod: &PodInfo, other: &PodInfo) -> bool {
+fn affects_scheduling(pod: &PodInfo, other: &PodInfo) -> bool {
     let selects = |terms: &[AffinityTerm], of: &PodInfo| terms.iter().any(|term| term.selector.matches(&of.labels));
     pod.pod_affinity.as_ref().is_some_and(|own| selects(&own.required, other) || selects(&own.anti_required, other))
         || other.pod_affinity.as_ref().is_some_and(|theirs| selects(&theirs.anti_required, pod))

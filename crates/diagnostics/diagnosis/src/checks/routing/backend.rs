@@ -17,7 +17,7 @@ pub fn check(cx: &mut Investigation<'_>, namespace: &str, name: &str, port: &str
     let mut found = None;
     let is_broken = cx.finds_cause(|cx| found = service::follow(cx, namespace, name));
     let Some(service) = found.filter(|service| !service.has("/spec/externalName")) else { return };
-    if let Some(port) = service::require_port(cx, &service, port, None).filter(|_| !is_broken) {
+    if let Some(port) = service::find_port_or_report(cx, &service, port, None).filter(|_| !is_broken) {
         cx.optional(|cx| check_policies(cx, &service, port, class));
     }
 }
@@ -25,7 +25,7 @@ pub fn check(cx: &mut Investigation<'_>, namespace: &str, name: &str, port: &str
 fn check_policies(cx: &mut Investigation<'_>, service: &Value, port: &Value, class: &str) -> Option<()> {
     if cx.is_scan() {
         cx.select(NETWORK_POLICY.within(service.namespace()), &|_| true)?.first()?;
-        cx.may_sample("NetworkPolicy for ingress controllers").then_some(())?;
+        cx.may_run_expensive_check("NetworkPolicy for ingress controllers").then_some(())?;
     }
     // No API links a class to its controller's pods, but Helm charts put the class name in their labels.
     let names = format!("app.kubernetes.io/name in ({class},ingress-{class},{class}-ingress)");
@@ -44,7 +44,7 @@ fn check_policies(cx: &mut Investigation<'_>, service: &Value, port: &Value, cla
         return Some(());
     }
     let pod = PodSet::of(cx, service, &mut |pod| pod.is_ready())?.healthy.pop()?;
-    let policies = policy::selecting(cx, &pod, Direction::Ingress).filter(|policies| !policies.is_empty())?;
+    let policies = policy::isolating_policies(cx, &pod, Direction::Ingress).filter(|policies| !policies.is_empty())?;
     if policies.iter().flat_map(|policy| policy.items("/spec/ingress")).all(|rule| policy::is_local(rule, "/from")) {
         let names = text::list(policies.iter().map(|policy| policy.name()));
         cx.suspect(
@@ -53,7 +53,7 @@ fn check_policies(cx: &mut Investigation<'_>, service: &Value, port: &Value, cla
             &format!("NetworkPolicy {names} blocks an ingress controller in another namespace"),
         )
         .fact(format!("Service {} is reachable only from namespace {}", service.name(), service.namespace()))
-        .blame(policy::blamed(&policies))
+        .blame(policy::blamed_policies(&policies))
         .fix("Allow ingress from the controller's namespace.")
         .next(Reference::to(&policies[0]).kubectl("describe"));
     }

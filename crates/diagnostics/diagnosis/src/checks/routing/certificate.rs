@@ -24,7 +24,7 @@ pub fn check_validity(cx: &mut Investigation<'_>, secret: &Value) {
 }
 
 /// Checks the Secret with which an Ingress or Gateway serves `hosts`.
-pub fn check_served(cx: &mut Investigation<'_>, namespace: &str, name: &str, hosts: &[&str]) {
+pub fn check_serving_certificate(cx: &mut Investigation<'_>, namespace: &str, name: &str, hosts: &[&str]) {
     let Some(secret) = missing::require(cx, Cause::MissingSecret, SECRET, namespace, name) else { return };
     if secret.has("/data") && !(secret.has("/data/tls.crt") && secret.has("/data/tls.key")) {
         cx.report(Cause::MissingKey, &format!("TLS Secret {name} needs the keys tls.crt and tls.key"))

@@ -26,7 +26,7 @@ pub fn check(cx: &mut Investigation<'_>, gateway: &Value) {
                 listener.items("/tls/certificateRefs").filter_map(|it| target(gateway, it, "Secret"))
             {
                 check_grant(cx, gateway, "Secret", namespace, name);
-                certificate::check_served(cx, namespace, name, &[]);
+                certificate::check_serving_certificate(cx, namespace, name, &[]);
             }
         }
     });
@@ -92,7 +92,7 @@ fn check_attachment(cx: &mut Investigation<'_>, route: &Value, parent: &Value, g
             format!("is not on port {}", parent["port"])
         } else if !is_allowed {
             format!("has allowedRoutes that exclude namespace {}", route.namespace())
-        } else if hosts.len() > 0 && !hosts.any(|own| route_rules::overlap(host, own)) {
+        } else if hosts.len() > 0 && !hosts.any(|own| route_rules::hostnames_overlap(host, own)) {
             format!("has hostname {host}, which matches none of {}", route.at("/spec/hostnames"))
         } else {
             return;

@@ -32,7 +32,7 @@ pub fn check(cx: &mut Investigation<'_>, ingress: &Value) {
     }
     for tls in ingress.items("/spec/tls").filter(|tls| !tls.text("/secretName").is_empty()) {
         let hosts = Vec::from_iter(tls.items("/hosts").map(|host| host.text("")));
-        certificate::check_served(cx, namespace, tls.text("/secretName"), &hosts);
+        certificate::check_serving_certificate(cx, namespace, tls.text("/secretName"), &hosts);
     }
     if ingress.has("/status/loadBalancer/ingress/0") {
         return;

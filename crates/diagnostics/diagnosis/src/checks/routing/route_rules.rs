@@ -12,7 +12,7 @@ fn suspect(cx: &mut Investigation<'_>, summary: &str, fix: &str) {
     cx.suspect(Certainty::Latent, Cause::Misconfigured, summary).fix(fix);
 }
 
-fn check_literal(cx: &mut Investigation<'_>, path: &str, kind: &str) {
+fn check_literal_path(cx: &mut Investigation<'_>, path: &str, kind: &str) {
     if matches!(kind, "Exact" | "Prefix" | "PathPrefix") && path.contains(['*', '(', '[', '{', '^', '?']) {
         let summary = format!("Path {path} looks like a pattern, but type {kind} matches it literally");
         suspect(cx, &summary, "Remove the pattern. A prefix already includes the paths below it.");
@@ -27,7 +27,7 @@ pub fn check_ingress(cx: &mut Investigation<'_>, ingress: &Value) {
     let paths = Vec::from_iter(rules.iter().flat_map(|rule| rule.items("/http/paths")));
     for (path, kind) in paths.iter().map(|path| (path.text("/path"), path.text("/pathType"))) {
         if !has_patterns {
-            check_literal(cx, path, kind);
+            check_literal_path(cx, path, kind);
         } else if let Some(target) =
             rewrite.filter(|it| (it.contains("$1") || it.contains("$2")) && !path.contains('('))
         {
@@ -55,14 +55,14 @@ pub fn check_ingress(cx: &mut Investigation<'_>, ingress: &Value) {
     let hosts = Vec::from_iter(rules.iter().map(|rule| rule.text("/host")));
     let secured =
         Vec::from_iter(ingress.items("/spec/tls").flat_map(|tls| tls.items("/hosts")).map(|host| host.text("")));
-    if !secured.is_empty() && !hosts.iter().any(|host| secured.iter().any(|other| overlap(host, other))) {
+    if !secured.is_empty() && !hosts.iter().any(|host| secured.iter().any(|other| hostnames_overlap(host, other))) {
         let summary = format!("The TLS hosts ({}) match no rule's host ({})", text::list(&secured), text::list(&hosts));
         suspect(cx, &summary, "Use the same host in both.");
     }
 }
 
 /// Whether two hostnames, each of which can be a wildcard or empty, have a host in common.
-pub fn overlap(first: &str, second: &str) -> bool {
+pub fn hostnames_overlap(first: &str, second: &str) -> bool {
     let covers = |pattern: &str, host: &str| {
         pattern.is_empty() || pattern.strip_prefix('*').is_some_and(|end| host.ends_with(end))
     };
@@ -71,7 +71,7 @@ pub fn overlap(first: &str, second: &str) -> bool {
 
 pub fn check_route(cx: &mut Investigation<'_>, route: &Value) {
     for rule in route.items("/spec/rules") {
-        rule.items("/matches").for_each(|it| check_literal(cx, it.text("/path/value"), it.text("/path/type")));
+        rule.items("/matches").for_each(|it| check_literal_path(cx, it.text("/path/value"), it.text("/path/type")));
         if !rule.has("/filters/0") && rule.items("/backendRefs").all(|backend| backend["weight"] == 0) {
             suspect(cx, "A rule has no backend with a weight above 0", "Add a backend, or raise its weight.");
         }

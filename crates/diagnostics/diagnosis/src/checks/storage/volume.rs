@@ -30,7 +30,7 @@ fn claim_name(pod: &Value, volume: &Value) -> Option<String> {
     volume.at("/persistentVolumeClaim/claimName").as_str().map(str::to_owned).or(ephemeral)
 }
 
-pub fn users(cx: &mut Investigation<'_>, claim: &Value) -> Option<Vec<Value>> {
+pub fn pods_using_claim(cx: &mut Investigation<'_>, claim: &Value) -> Option<Vec<Value>> {
     let is_ephemeral = claim.text("/metadata/ownerReferences/0/kind") == "Pod";
     let key =
         if is_ephemeral { Key::Name(claim.text("/metadata/ownerReferences/0/name")) } else { Key::Uses(claim.name()) };
@@ -67,13 +67,13 @@ pub fn check_pod(cx: &mut Investigation<'_>, pod: &Value) {
 fn is_being_replaced(cx: &mut Investigation<'_>, namespace: &str, name: &str) -> bool {
     let reserves = |volume: &Value| {
         volume.text("/spec/claimRef/name") == name
-            && decode(volume).is_ok_and(|it| local_volumes::moves::reserved_name(&it) == Some((namespace, name)))
+            && decode(volume).is_ok_and(|it| local_volumes::moves::reserved_pvc_name(&it) == Some((namespace, name)))
     };
     cx.select(PV.within(""), &reserves).is_some_and(|found| !found.is_empty())
 }
 
 /// Describes the nodes to which a pod's bound volumes tie it.
-pub fn placement(cx: &mut Investigation<'_>, pod: &Value) -> Vec<String> {
+pub fn describe_volume_nodes(cx: &mut Investigation<'_>, pod: &Value) -> Vec<String> {
     let describe = |name: String| {
         let claim = cx.get(PVC, pod.namespace(), &name).found()?;
         let volume =
@@ -81,14 +81,14 @@ pub fn placement(cx: &mut Investigation<'_>, pod: &Value) -> Vec<String> {
         Some(format!(
             "PVC {name} is bound to PersistentVolume {}, which requires {}",
             volume.name(),
-            volume_node::requirements(&volume)
+            volume_node::describe_node_affinity(&volume)
         ))
     };
     pod.items("/spec/volumes").filter_map(|volume| claim_name(pod, volume)).filter_map(describe).collect()
 }
 
 fn check_for_pod(cx: &mut Investigation<'_>, claim: &Value, pod: &Value) {
-    if check_binding(cx, claim) == Binding::WaitsForPod && pod.has("/spec/nodeName") {
+    if check_binding(cx, claim) == BindingState::WaitsForPod && pod.has("/spec/nodeName") {
         cx.report(
             Cause::UnboundPVC,
             &format!("PVC {} waits for the scheduler, but its pod sets nodeName", claim.name()),
@@ -111,10 +111,10 @@ pub fn check_claim(cx: &mut Investigation<'_>, claim: &Value) {
             .facts(claim.items("/status/conditions").filter(|it| it["type"] != "Unused").map(text::condition))
             .facts(event);
     }
-    if check_binding(cx, claim) != Binding::WaitsForPod {
+    if check_binding(cx, claim) != BindingState::WaitsForPod {
         return;
     }
-    let Some(mut pods) = users(cx, claim) else { return };
+    let Some(mut pods) = pods_using_claim(cx, claim) else { return };
     pods.retain(|pod| !pod.is_finished());
     if pods.is_empty() {
         cx.note("is Pending until a pod uses it, because its StorageClass has WaitForFirstConsumer");
@@ -124,17 +124,17 @@ pub fn check_claim(cx: &mut Investigation<'_>, claim: &Value) {
 }
 
 #[derive(PartialEq)]
-enum Binding {
+enum BindingState {
     WaitsForPod,
     Checked,
 }
 
-fn check_binding(cx: &mut Investigation<'_>, claim: &Value) -> Binding {
+fn check_binding(cx: &mut Investigation<'_>, claim: &Value) -> BindingState {
     let (name, class, volume) = (claim.name(), class_name(claim), claim.text("/spec/volumeName"));
     match claim.phase() {
         "Bound" => {
             cx.optional(|cx| volume_node::check_claim(cx, claim));
-            cx.optional(|cx| check_local(cx, claim));
+            cx.optional(|cx| check_local_volume(cx, claim));
         }
         "Lost" => {
             cx.report(Cause::UnboundPVC, &format!("PVC {name} lost its PersistentVolume {volume}"))
@@ -149,7 +149,7 @@ fn check_binding(cx: &mut Investigation<'_>, claim: &Value) -> Binding {
                 let has_class = |volume: &Value| class_name(volume) == class;
                 if cx.select(PV.within(""), &has_class).is_some_and(|volumes| !volumes.is_empty()) {
                     check_static(cx, claim);
-                    return Binding::Checked;
+                    return BindingState::Checked;
                 }
                 cx.report(Cause::UnboundPVC, &format!("PVC {name} needs StorageClass {class}, which does not exist")).group_by(class).blame([Reference::named(STORAGE_CLASS, "", class)]).facts(hint)
                     .fix("Create the StorageClass or a matching PersistentVolume, or recreate the PVC with another class.")
@@ -158,7 +158,7 @@ fn check_binding(cx: &mut Investigation<'_>, claim: &Value) -> Binding {
             Lookup::Unchecked => check_provisioning(cx, claim, None),
         },
     }
-    Binding::Checked
+    BindingState::Checked
 }
 
 /// Follows the PVCs of a healthy pod or workload that hold more than they request.
@@ -181,7 +181,7 @@ pub fn check_usage(cx: &mut Investigation<'_>, workload: &Value) {
 }
 
 /// Checks a bound PVC of a built-in class for an unfinished move, and for the kubelet's warning that it is too full.
-fn check_local(cx: &mut Investigation<'_>, claim: &Value) {
+fn check_local_volume(cx: &mut Investigation<'_>, claim: &Value) {
     let volume = cx.get(PV, "", claim.text("/spec/volumeName")).found().and_then(|volume| decode(&volume).ok());
     let Some(volume) = volume.filter(local_volumes::is_provisioned) else { return };
     let (name, command) = (claim.name(), format!("`kubeadm volumes move {}/{}", claim.namespace(), claim.name()));
@@ -203,15 +203,15 @@ fn check_local(cx: &mut Investigation<'_>, claim: &Value) {
     }
 }
 
-fn check_class(cx: &mut Investigation<'_>, claim: &Value, class: &Value) -> Binding {
+fn check_class(cx: &mut Investigation<'_>, claim: &Value, class: &Value) -> BindingState {
     let has_node = claim.has("/metadata/annotations/volume.kubernetes.io~1selected-node");
     match class.text("/provisioner") {
         "kubernetes.io/no-provisioner" if cx.path_has_kind("Pod") && cx.optional(|cx| check_static(cx, claim)) => {}
-        _ if class["volumeBindingMode"] == "WaitForFirstConsumer" && !has_node => return Binding::WaitsForPod,
+        _ if class["volumeBindingMode"] == "WaitForFirstConsumer" && !has_node => return BindingState::WaitsForPod,
         "kubernetes.io/no-provisioner" => check_static(cx, claim),
         provisioner => check_provisioning(cx, claim, Some(provisioner)),
     }
-    Binding::Checked
+    BindingState::Checked
 }
 
 fn check_provisioning(cx: &mut Investigation<'_>, claim: &Value, provisioner: Option<&str>) {
@@ -239,7 +239,7 @@ fn check_static(cx: &mut Investigation<'_>, claim: &Value) {
         if volume.name() == wanted
             || (wanted.is_empty() && (volume.phase() != "Bound" || class_name(&volume) == class_name(claim)))
         {
-            match mismatch(&volume, claim) {
+            match binding_mismatch(&volume, claim) {
                 Some(reason) => mismatches.push(format!("PersistentVolume {}: {reason}", volume.name())),
                 None => matching.extend((matching.len() < MAX_MISMATCHES).then_some(volume)),
             }
@@ -270,14 +270,14 @@ fn check_static(cx: &mut Investigation<'_>, claim: &Value) {
         .next(kubectl("get", "pv,storageclasses", ""));
 }
 
-fn mismatch(volume: &Value, claim: &Value) -> Option<String> {
+fn binding_mismatch(volume: &Value, claim: &Value) -> Option<String> {
     let (typed_volume, typed_claim) = (decode(volume).ok()?, decode(claim).ok()?);
     if volume.has("/spec/claimRef") && !api::volumes::is_promised(&typed_volume, &typed_claim) {
         return Some(format!("{} and reserved for PVC {}", volume.phase(), volume.text("/spec/claimRef/name")));
     }
     let selector = api::selector::Selector::from_value(claim.at("/spec/selector")).ok()?;
     let is_excluded = !selector.is_nothing() && !volume.is_selected_by(&selector);
-    let reason = api::volumes::mismatch(&typed_volume, &typed_claim);
+    let reason = api::volumes::mismatch_reason(&typed_volume, &typed_claim);
     reason.or(is_excluded.then_some("labels do not match the selector")).map(str::to_owned)
 }
 

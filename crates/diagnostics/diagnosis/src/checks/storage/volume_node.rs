@@ -15,7 +15,7 @@ fn expressions(volume: &Value) -> impl Iterator<Item = &Value> {
     terms.flat_map(|term| term.items("/matchExpressions").chain(term.items("/matchFields")))
 }
 
-pub fn requirements(volume: &Value) -> String {
+pub fn describe_node_affinity(volume: &Value) -> String {
     text::list(expressions(volume).map(|it| format!("{} {} {}", it.text("/key"), it.text("/operator"), it["values"])))
 }
 
@@ -43,12 +43,12 @@ pub fn check(cx: &mut Investigation<'_>, volume: &Value) {
     let affinity = serde_json::json!({"nodeAffinity": {"requiredDuringSchedulingIgnoredDuringExecution": required}});
     let Ok(pod) = decode(&serde_json::json!({"spec": {"containers": [], "affinity": affinity}})) else { return };
     let (pod, mut has_node) = (scheduling::PodInfo::new(&pod), false);
-    let listed = cx.list_by(NODE.within(""), key.as_slice(), &mut |node| {
-        let fits = |node| fit::placement(&pod, &scheduling::NodeInfo::new(&node)).0.is_empty();
+    let listed = cx.list_by_index(NODE.within(""), key.as_slice(), &mut |node| {
+        let fits = |node| fit::label_and_taint_reasons(&pod, &scheduling::NodeInfo::new(&node)).0.is_empty();
         has_node = has_node || decode(&node).ok().is_none_or(fits);
     });
     if listed.is_some() && !has_node {
-        let wanted = requirements(volume);
+        let wanted = describe_node_affinity(volume);
         cx.report(
             Cause::VolumeNodeLost,
             &format!("PersistentVolume {} is on a node that does not exist", volume.name()),

@@ -12,7 +12,7 @@ use crate::findings::problem::Certainty;
 use crate::findings::report::{Cause, Reference};
 use crate::syntax::text;
 
-pub fn of(cx: &mut Investigation<'_>, workload: &Value) -> Vec<Value> {
+pub fn autoscalers_of(cx: &mut Investigation<'_>, workload: &Value) -> Vec<Value> {
     let scales = |it: &Value| {
         it.at("/spec/scaleTargetRef/kind") == &workload["kind"]
             && it.text("/spec/scaleTargetRef/name") == workload.name()
@@ -26,7 +26,7 @@ pub fn check(cx: &mut Investigation<'_>, autoscaler: &Value) {
     }
     conditions::check(cx, autoscaler);
     // Deliberate scaling limits are reported only if the user named the autoscaler.
-    let is_target = cx.is_target();
+    let is_target = cx.is_requested_object();
     let (name, most) = (autoscaler.name(), autoscaler.int("/spec/maxReplicas"));
     for (direction, certainty) in [("scaleUp", Certainty::Latent), ("scaleDown", Certainty::Advice)] {
         if autoscaler.at("/spec/behavior")[direction]["selectPolicy"] == "Disabled"
@@ -75,7 +75,7 @@ fn check_target(cx: &mut Investigation<'_>, autoscaler: &Value) -> Option<()> {
         .into_iter()
         .find(|it| wanted["kind"] == it.kind && wanted.group() == it.group)?;
     let target = missing::require(cx, Cause::MissingReference, kind, autoscaler.namespace(), wanted.text("/name"))?;
-    let (reference, all) = (Reference::to(&target), of(cx, &target));
+    let (reference, all) = (Reference::to(&target), autoscalers_of(cx, &target));
     if all.len() > 1 {
         let names = text::list(all.iter().map(|it| it.name()));
         cx.report(
@@ -86,7 +86,7 @@ fn check_target(cx: &mut Investigation<'_>, autoscaler: &Value) -> Option<()> {
         .fix("Keep one autoscaler, and give it all the metrics.");
     }
     let pod = target.at("/spec/template/spec");
-    autoscaler.items("/spec/metrics").for_each(|metric| _ = check_reachable(cx, &metric["resource"], pod));
+    autoscaler.items("/spec/metrics").for_each(|metric| _ = check_utilization_reachable(cx, &metric["resource"], pod));
     // A LimitRange can add the requests that the template lacks.
     if autoscaler.condition("ScalingActive", "True").is_some() {
         return None;
@@ -108,7 +108,7 @@ fn check_target(cx: &mut Investigation<'_>, autoscaler: &Value) -> Option<()> {
 }
 
 /// Reports a utilization target that the pods cannot exceed because of their limits.
-fn check_reachable(cx: &mut Investigation<'_>, metric: &Value, pod: &Value) -> Option<()> {
+fn check_utilization_reachable(cx: &mut Investigation<'_>, metric: &Value, pod: &Value) -> Option<()> {
     let resource = metric["name"].as_str()?;
     let total = |field: &str| {
         pod.items("/containers").map(|it| it["resources"][field][resource].quantity("")).sum::<Option<f64>>()

@@ -15,7 +15,7 @@ use crate::syntax::text;
 
 const LATE_SECONDS: i64 = 10;
 /// Without `timeZone`, the schedule follows the controller's own zone, which is unknown.
-const MAX_ZONE_SECONDS: i64 = 24 * 3600;
+const MAX_ZONE_OFFSET_SECONDS: i64 = 24 * 3600;
 
 pub fn check(cx: &mut Investigation<'_>, cron_job: &Value) {
     if cron_job.flag("/spec/suspend") {
@@ -46,7 +46,7 @@ fn check_schedule(cx: &mut Investigation<'_>, cron_job: &Value) -> Option<()> {
     let (late, active) = (elapsed(Some(due), cx.now), cron_job.items("/status/active").len());
     let (policy, running) = (cron_job.text("/spec/concurrencyPolicy"), cron_job.text("/status/active/0/name"));
     let deadline = cron_job.at("/spec/startingDeadlineSeconds").as_i64();
-    let is_late = late > LATE_SECONDS + if is_exact { 0 } else { MAX_ZONE_SECONDS };
+    let is_late = late > LATE_SECONDS + if is_exact { 0 } else { MAX_ZONE_OFFSET_SECONDS };
     let limit = "Find out why the Job takes so long, and bound it with activeDeadlineSeconds.";
     if is_late && active > 0 && policy == "Forbid" {
         let summary = format!("Job {running} is still running, and concurrencyPolicy: Forbid skips the later runs");

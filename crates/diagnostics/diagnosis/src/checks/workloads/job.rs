@@ -15,7 +15,7 @@ use crate::syntax::text;
 pub fn check(cx: &mut Investigation<'_>, job: &Value) {
     if job.condition("Complete", "True").or(job.condition("SuccessCriteriaMet", "True")).is_some() {
         if !cx.is_scan() {
-            cx.optional(|cx| follow_finished(cx, job, "Succeeded"));
+            cx.optional(|cx| diagnose_finished_pod(cx, job, "Succeeded"));
         }
         return cx.note("completed successfully");
     }
@@ -42,14 +42,14 @@ pub fn check(cx: &mut Investigation<'_>, job: &Value) {
     let remaining = job.at("/spec/completions").as_i64().map_or(i64::MAX, |all| all - job.int("/status/succeeded"));
     let is_rejected =
         pods.active < remaining.min(job.int("/spec/parallelism")) && cx.finds_cause(|cx| rejection::check(cx, job));
-    if pods.follow(cx) || is_rejected {
+    if pods.diagnose_examples(cx) || is_rejected {
         return;
     }
-    half_done.iter().for_each(|pod| suspect_sidecar(cx, pod));
-    cx.optional(|cx| pods.follow_healthy(cx));
+    half_done.iter().for_each(|pod| check_blocking_sidecar(cx, pod));
+    cx.optional(|cx| pods.diagnose_healthy_pods(cx));
     if job.int("/status/failed") > job.int("/status/succeeded") {
         let certainty = if job.int("/status/failed") > 1 { Certainty::Symptom } else { Certainty::Advice };
-        cx.cap_certainty(certainty, |cx| follow_finished(cx, job, "Failed"));
+        cx.cap_certainty(certainty, |cx| diagnose_finished_pod(cx, job, "Failed"));
     }
     if pods.active == 0 {
         cx.note_unexplained("has not finished and has no active pod")
@@ -59,7 +59,7 @@ pub fn check(cx: &mut Investigation<'_>, job: &Value) {
 }
 
 /// Examines one of the Job's pods in that phase.
-fn follow_finished(cx: &mut Investigation<'_>, job: &Value, phase: &str) {
+fn diagnose_finished_pod(cx: &mut Investigation<'_>, job: &Value, phase: &str) {
     let mut example = None;
     cx.list(POD.within(job.namespace()).labels(&job.selector().to_string()), &mut |pod| {
         if pod.phase() == phase && pod.is_owned_by(job) {
@@ -69,7 +69,7 @@ fn follow_finished(cx: &mut Investigation<'_>, job: &Value, phase: &str) {
     cx.follow_all(example.as_slice());
 }
 
-fn suspect_sidecar(cx: &mut Investigation<'_>, pod: &Value) {
+fn check_blocking_sidecar(cx: &mut Investigation<'_>, pod: &Value) {
     let [done, running] = ["/state/terminated", "/state/running"].map(|state| {
         text::list(pod.items("/status/containerStatuses").filter(|it| it.has(state)).map(|it| it.text("/name")))
     });
@@ -81,7 +81,7 @@ fn suspect_sidecar(cx: &mut Investigation<'_>, pod: &Value) {
 fn report_failure(cx: &mut Investigation<'_>, job: &Value, condition: &Value) {
     // At the deadline the Job kills its pods, so their exit codes are not the cause.
     if condition["reason"] != "DeadlineExceeded"
-        && PodSet::of(cx, job, &mut |pod| pod.is_owned_by(job)).is_some_and(|pods| pods.follow(cx))
+        && PodSet::of(cx, job, &mut |pod| pod.is_owned_by(job)).is_some_and(|pods| pods.diagnose_examples(cx))
     {
         return cx.note(&format!("failed and will not retry ({})", text::reason(condition)));
     }
@@ -103,7 +103,7 @@ pub fn check_cron_job(cx: &mut Investigation<'_>, cron_job: &Value) {
     }
     rejection::check(cx, cron_job);
     let (mut latest, mut failed): (Option<Value>, Option<Value>) = (None, None);
-    let listed = cx.list_by(JOB.within(cron_job.namespace()), &[Key::Parent(cron_job.uid())], &mut |job| {
+    let listed = cx.list_by_index(JOB.within(cron_job.namespace()), &[Key::Parent(cron_job.uid())], &mut |job| {
         if !job.is_owned_by(cron_job) {
             return;
         }

@@ -30,7 +30,7 @@ struct LostPod {
 }
 
 /// The recently evicted or preempted pods, by UID. Events expire and failed pods are removed, so both are read.
-fn recent(cx: &mut Investigation<'_>, owner: &Value, events: &Events) -> BTreeMap<String, LostPod> {
+fn recently_lost_pods(cx: &mut Investigation<'_>, owner: &Value, events: &Events) -> BTreeMap<String, LostPod> {
     let (mut lost, now) = (BTreeMap::new(), cx.now);
     for event in events.iter().filter(|event| !event.message.starts_with("Cancelling")) {
         if matches!(&*event.reason, "Evicted" | "Preempted" | "Preempting" | "TaintManagerEviction") {
@@ -39,7 +39,7 @@ fn recent(cx: &mut Investigation<'_>, owner: &Value, events: &Events) -> BTreeMa
         }
     }
     let selector = owner.selector().to_string();
-    cx.list_by(POD.within(owner.namespace()).labels(&selector), &[Key::Failed], &mut |pod| {
+    cx.list_by_index(POD.within(owner.namespace()).labels(&selector), &[Key::Failed], &mut |pod| {
         if pod.is_finished() && pod.has("/status/reason") && pod.is_owned_by(owner) {
             let ends = statuses(&pod).map(|status| status.time("/state/terminated/finishedAt"));
             let transitions = pod.items("/status/conditions").map(|condition| condition.time("/lastTransitionTime"));
@@ -58,8 +58,8 @@ pub fn check(cx: &mut Investigation<'_>, owner: &Value) {
         return;
     }
     let mut events = Events::notable(cx, owner.namespace(), Key::PodsOf(owner.name()));
-    events.since(owner, cx.now);
-    let lost = recent(cx, owner, &events);
+    events.retain_since_creation(owner, cx.now);
+    let lost = recently_lost_pods(cx, owner, &events);
     let Some(last) = lost.values().min() else { return check_deletions(cx, owner, &events) };
     let is_own_limit = last.reason == "Evicted" && last.message.contains("limit");
     // A single incident can remove all replicas, so losses count as repeating only beyond the replica count.

@@ -69,7 +69,7 @@ pub fn check_nodes(cx: &mut Investigation<'_>, set: &Value) {
         let is_usual =
             |key: &str| key.starts_with("node.kubernetes.io/") || (!runs_nowhere && key.starts_with("node-role."));
         node.taints = node.taints.iter().filter(|taint| !is_usual(&taint.key)).cloned().collect();
-        let (labels, taints) = fit::placement(&pod, &node);
+        let (labels, taints) = fit::label_and_taint_reasons(&pod, &node);
         if runs_nowhere || (labels.is_empty() && !taints.is_empty()) {
             reasons.push(format!("{} ({})", node.name, [labels, taints].concat().join("; ")));
         }

@@ -1,6 +1,6 @@
 //! Rollouts that are stuck because the surge pod needs resources that the old pods use, and `maxUnavailable` is 0.
 
-use controllers::meta::{Round, scaled_value};
+use controllers::meta::{Rounding, scaled_value};
 use serde_json::{Value, json};
 
 use crate::checks::nodes::fit;
@@ -56,7 +56,7 @@ fn is_within_quota(error: &str) -> Option<bool> {
 fn waits_for_surge(deployment: &Value) -> bool {
     let wanted = deployment.int("/spec/replicas");
     let limit = decode(deployment.at("/spec/strategy/rollingUpdate/maxUnavailable"));
-    limit.is_ok_and(|limit| scaled_value(&limit, wanted as i32, Round::Down) == 0)
+    limit.is_ok_and(|limit| scaled_value(&limit, wanted as i32, Rounding::Down) == 0)
         && deployment.int("/status/availableReplicas") >= wanted
         && deployment.int("/status/updatedReplicas") < deployment.int("/status/replicas")
 }
@@ -78,7 +78,7 @@ fn can_replace(cx: &mut Investigation<'_>, new: &Value, old: &Value) -> Option<b
     for pod in &pods {
         let node = cx.get(NODE, "", pod.text("/spec/nodeName")).found()?;
         let node = scheduling::NodeInfo::new(&decode(&node).ok()?);
-        if node.unschedulable || fit::placement(&info, &node) != Default::default() {
+        if node.unschedulable || fit::label_and_taint_reasons(&info, &node) != Default::default() {
             return Some(false);
         }
     }

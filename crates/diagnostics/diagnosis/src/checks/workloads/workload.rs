@@ -11,7 +11,7 @@ use crate::findings::problem::Certainty;
 use crate::findings::report::{Cause, Reference};
 use crate::syntax::text;
 
-const LEADERLESS_SECONDS: i64 = 30;
+const STALE_LEASE_SECONDS: i64 = 30;
 
 pub fn check_deployment(cx: &mut Investigation<'_>, deployment: &Value) {
     let [wanted, updated, available] =
@@ -51,7 +51,7 @@ pub fn check_deployment(cx: &mut Investigation<'_>, deployment: &Value) {
     } else if wanted == 0 {
         cx.note("is scaled to zero");
     }
-    check_observed(cx, deployment);
+    check_observed_generation(cx, deployment);
 }
 
 fn follow_replica_sets(cx: &mut Investigation<'_>, deployment: &Value) {
@@ -70,7 +70,7 @@ fn follow_replica_sets(cx: &mut Investigation<'_>, deployment: &Value) {
         !pod.is_finished() && pod.items("/metadata/ownerReferences").any(|owner| owner["name"] == set)
     };
     if let Some(pods) = PodSet::of(cx, deployment, &mut is_own) {
-        pods.follow(cx);
+        pods.diagnose_examples(cx);
     }
 }
 
@@ -90,10 +90,10 @@ pub fn check(cx: &mut Investigation<'_>, workload: &Value) {
     if needs_pods && pods.ready < pods.active && workload.text("/spec/podManagementPolicy") == "OrderedReady" {
         cx.note("has podManagementPolicy: OrderedReady, so its next pod waits until the earlier ones are ready");
     }
-    if pods.follow(cx) || is_rejected {
+    if pods.diagnose_examples(cx) || is_rejected {
         return;
     }
-    pods.follow_healthy(cx);
+    pods.diagnose_healthy_pods(cx);
     if pods.ready < wanted {
         cx.note_unexplained(&format!("has {} of {wanted} pods ready", pods.ready));
     } else if wanted == 0 && is_daemon_set {
@@ -101,16 +101,16 @@ pub fn check(cx: &mut Investigation<'_>, workload: &Value) {
     } else if wanted == 0 {
         cx.note("is scaled to zero");
     }
-    check_observed(cx, workload);
+    check_observed_generation(cx, workload);
 }
 
-fn check_observed(cx: &mut Investigation<'_>, workload: &Value) {
+fn check_observed_generation(cx: &mut Investigation<'_>, workload: &Value) {
     if workload.int("/status/observedGeneration") < workload.int("/metadata/generation") {
         cx.note_unexplained("has a change that kube-controller-manager has not processed yet");
         cx.optional(|cx| {
             let Some(lease) = cx.get(LEASE, "kube-system", "kube-controller-manager").found() else { return };
             let age = cx.age(&lease, "/spec/renewTime");
-            if age > LEADERLESS_SECONDS.max(lease.int("/spec/leaseDurationSeconds")) {
+            if age > STALE_LEASE_SECONDS.max(lease.int("/spec/leaseDurationSeconds")) {
                 cx.report(Cause::NoController, "kube-controller-manager is not running")
                     .group_by("cluster")
                     .fact(format!("Its leader Lease was last renewed {} ago", text::duration(age)))

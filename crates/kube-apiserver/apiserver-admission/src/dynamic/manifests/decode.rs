@@ -15,11 +15,11 @@ use serde_json::Value;
 
 use super::files::File;
 use crate::config::PluginName;
-use crate::dynamic::policy::{Binding, Bound, Mutation, PolicyKind, Validation};
+use crate::dynamic::policy::{Binding, BoundPolicy, Mutation, PolicyKind, Validation};
 use crate::dynamic::registration::{STATIC_SUFFIX, log_ineffective_rules};
 
 /// The kinds that one plugin loads.
-pub struct Kinds {
+pub struct PluginKinds {
     pub plugin: PluginName,
     /// The webhook configuration or the policy.
     pub main: Arc<Kind>,
@@ -28,30 +28,30 @@ pub struct Kinds {
 
 /// The content of one directory, in the order of names. A plugin fills only its own field.
 #[derive(Default)]
-pub struct Contents {
+pub struct LoadedManifests {
     /// Each webhook, with the name of its configuration.
     pub webhooks: Vec<(String, MutatingWebhook)>,
-    pub mutating_policies: Vec<Bound<Mutation>>,
-    pub validating_policies: Vec<Bound<Validation>>,
+    pub mutating_policies: Vec<BoundPolicy<Mutation>>,
+    pub validating_policies: Vec<BoundPolicy<Validation>>,
 }
 
 /// Valid objects of one kind by name, with their files.
 type Objects<'a> = BTreeMap<String, (&'a Path, Value)>;
 
 struct Loader<'a> {
-    kinds: &'a Kinds,
+    kinds: &'a PluginKinds,
     main: Objects<'a>,
     bindings: Objects<'a>,
 }
 
 /// Returns the content of the files. Every error names a file.
-pub fn contents(kinds: &Kinds, files: &[File]) -> anyhow::Result<Contents> {
+pub fn decode_manifests(kinds: &PluginKinds, files: &[File]) -> anyhow::Result<LoadedManifests> {
     let mut loader = Loader { kinds, main: Objects::new(), bindings: Objects::new() };
     for file in files {
         let add = |documents: Vec<Value>| documents.iter().try_for_each(|document| loader.add(&file.path, document));
         file.documents().and_then(add).with_context(|| error_context(&file.path))?;
     }
-    let mut contents = Contents::default();
+    let mut contents = LoadedManifests::default();
     match kinds.plugin {
         PluginName::MutatingAdmissionPolicy => contents.mutating_policies = loader.policies()?,
         PluginName::ValidatingAdmissionPolicy => contents.validating_policies = loader.policies()?,
@@ -108,7 +108,7 @@ impl<'a> Loader<'a> {
     }
 
     /// Returns the policies that have a binding.
-    fn policies<R: PolicyKind>(self) -> anyhow::Result<Vec<Bound<R>>> {
+    fn policies<R: PolicyKind>(self) -> anyhow::Result<Vec<BoundPolicy<R>>> {
         let mut bound: BTreeMap<String, Vec<Binding>> = BTreeMap::new();
         for (name, (path, binding)) in self.bindings {
             let (policy, binding) = R::binding(serde_json::from_value(binding).with_context(|| error_context(path))?);
@@ -125,7 +125,7 @@ impl<'a> Loader<'a> {
             if let Err(error) = &policy.body {
                 bail!("{}: failed to compile policy {name:?}: {error}", error_context(path));
             }
-            all.extend(bound.remove(&name).map(|bindings| Bound { policy, bindings, is_static: true }));
+            all.extend(bound.remove(&name).map(|bindings| BoundPolicy { policy, bindings, is_static: true }));
         }
         Ok(all)
     }
@@ -185,13 +185,14 @@ mod tests {
 
     const API_VERSION: &str = "admissionregistration.k8s.io/v1";
 
-    fn load(plugin: PluginName, documents: &[Value]) -> Result<Contents, String> {
+    fn load(plugin: PluginName, documents: &[Value]) -> Result<LoadedManifests, String> {
         let kinds = super::super::kinds(plugin, &Catalog::builtin()).expect("built in");
         let file = |(n, document): (usize, &Value)| File {
             path: format!("/m/{n}.json").into(),
             content: document.to_string().into(),
         };
-        contents(&kinds, &Vec::from_iter(documents.iter().enumerate().map(file))).map_err(|error| format!("{error:#}"))
+        decode_manifests(&kinds, &Vec::from_iter(documents.iter().enumerate().map(file)))
+            .map_err(|error| format!("{error:#}"))
     }
 
     fn object(kind: &str, name: &str, field: &str, value: Value) -> Value {

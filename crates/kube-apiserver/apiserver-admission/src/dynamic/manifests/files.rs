@@ -62,7 +62,7 @@ impl File {
 fn parse(text: &str) -> anyhow::Result<Value> {
     match yaml::read(text.as_bytes()) {
         Ok((document, None)) => Ok(document),
-        Ok((_, Some(duplicate))) => Err(anyhow!("strict decoding error: {}", yaml::warning(&duplicate))),
+        Ok((_, Some(duplicate))) => Err(anyhow!("strict decoding error: {}", yaml::without_error_heading(&duplicate))),
         // Some JSON is not YAML, such as an escaped surrogate pair.
         Err(error) => serde_json::from_str(text).map_err(|_| anyhow!(error)),
     }

@@ -3,7 +3,7 @@
 use std::sync::atomic::AtomicU64;
 
 use apiserver_model::identity;
-use apiserver_model::metrics::{Counters, Labelled, family, sha256};
+use apiserver_model::metrics::{Counters, MetricFamily, family, sha256};
 use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::registry::Registry;
@@ -13,7 +13,7 @@ use crate::config::PluginName;
 pub(crate) struct ReloadMetrics {
     server: String,
     reloads: Counters<3>,
-    last_reload: Labelled<3, Gauge<f64, AtomicU64>>,
+    last_reload: MetricFamily<3, Gauge<f64, AtomicU64>>,
     hashes: Family<[(&'static str, String); 3], Gauge>,
 }
 

@@ -19,7 +19,7 @@ use daemon::watch_file::Watch;
 use features::Gate;
 use futures::future::{self, BoxFuture};
 
-use self::decode::{Contents, Kinds};
+use self::decode::{LoadedManifests, PluginKinds};
 use self::metrics::ReloadMetrics;
 use super::GROUP;
 use crate::config::{AdmissionFlags, PluginName};
@@ -32,25 +32,25 @@ const DEBOUNCE_DELAY: Duration = Duration::from_millis(100);
 /// The manifest directories of all enabled plugins. The default has none.
 #[derive(Default)]
 pub struct Manifests {
-    sources: Vec<Source>,
+    sources: Vec<ManifestSource>,
     /// Increases after each reload.
     generation: AtomicU64,
 }
 
-struct Source {
+struct ManifestSource {
     directory: Arc<Directory>,
-    loaded: ArcSwap<Loaded>,
+    loaded: ArcSwap<LoadedDirectory>,
 }
 
 struct Directory {
     path: PathBuf,
-    kinds: Kinds,
+    kinds: PluginKinds,
 }
 
 #[derive(Default)]
-struct Loaded {
+struct LoadedDirectory {
     hash: String,
-    contents: Arc<Contents>,
+    contents: Arc<LoadedManifests>,
 }
 
 impl Manifests {
@@ -61,7 +61,7 @@ impl Manifests {
     pub async fn load(flags: &AdmissionFlags, catalog: &Catalog) -> anyhow::Result<Arc<Self>> {
         let mut sources = Vec::new();
         for (plugin, path) in flags.settings.manifest_dirs.iter().filter(|(plugin, _)| flags.is_enabled(*plugin)) {
-            let source = Source::load(*plugin, path.clone(), catalog).await;
+            let source = ManifestSource::load(*plugin, path.clone(), catalog).await;
             sources.push(source.with_context(|| format!("invalid configuration of admission plugin {plugin:?}"))?);
         }
         Ok(Arc::new(Self { sources, generation: AtomicU64::new(0) }))
@@ -86,12 +86,12 @@ impl Manifests {
         self.generation.load(Ordering::Acquire)
     }
 
-    pub(super) fn contents(&self, plugin: PluginName) -> Arc<Contents> {
+    pub(super) fn contents(&self, plugin: PluginName) -> Arc<LoadedManifests> {
         let source = self.sources.iter().find(|source| source.directory.kinds.plugin == plugin);
         source.map(|source| source.loaded.load().contents.clone()).unwrap_or_default()
     }
 
-    async fn reload(&self, source: &Source, metrics: &ReloadMetrics) {
+    async fn reload(&self, source: &ManifestSource, metrics: &ReloadMetrics) {
         let (plugin, path) = (source.directory.kinds.plugin, &*source.directory.path);
         let dir = path.display();
         let cannot_watch = |error: &std::io::Error| {
@@ -134,7 +134,7 @@ impl Manifests {
     }
 }
 
-impl Source {
+impl ManifestSource {
     async fn load(plugin: PluginName, path: PathBuf, catalog: &Catalog) -> anyhow::Result<Self> {
         let kinds = kinds(plugin, catalog).context("admission kinds are not registered")?;
         let gate = Gate::ManifestBasedAdmissionControlConfig;
@@ -153,20 +153,20 @@ impl Source {
 
 impl Directory {
     /// Reads and compiles the manifests. Returns `None` if their hash is `known`.
-    async fn read(self: Arc<Self>, known: Option<String>) -> anyhow::Result<Option<Loaded>> {
+    async fn read(self: Arc<Self>, known: Option<String>) -> anyhow::Result<Option<LoadedDirectory>> {
         let read = move || {
             let files = files::read(&self.path)?;
             let hash = files::hash(&files);
             if known.as_ref() == Some(&hash) {
                 return Ok(None);
             }
-            Ok(Some(Loaded { hash, contents: Arc::new(decode::contents(&self.kinds, &files)?) }))
+            Ok(Some(LoadedDirectory { hash, contents: Arc::new(decode::decode_manifests(&self.kinds, &files)?) }))
         };
         tokio::task::spawn_blocking(read).await?
     }
 }
 
-fn kinds(plugin: PluginName, catalog: &Catalog) -> Option<Kinds> {
+fn kinds(plugin: PluginName, catalog: &Catalog) -> Option<PluginKinds> {
     let (main, binding) = match plugin {
         PluginName::MutatingAdmissionWebhook => ("mutatingwebhookconfigurations", None),
         PluginName::ValidatingAdmissionWebhook => ("validatingwebhookconfigurations", None),
@@ -177,5 +177,5 @@ fn kinds(plugin: PluginName, catalog: &Catalog) -> Option<Kinds> {
         _ => return None,
     };
     let find = |plural| catalog.find(GROUP, "v1", plural).cloned();
-    Some(Kinds { plugin, main: find(main)?, binding: binding.and_then(find) })
+    Some(PluginKinds { plugin, main: find(main)?, binding: binding.and_then(find) })
 }

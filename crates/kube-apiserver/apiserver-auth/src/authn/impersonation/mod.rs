@@ -33,8 +33,8 @@ pub async fn apply(
     let Some(wanted) = requested_user(&request.headers)? else { return Ok(None) };
     let (attempts, start) = (&metrics.impersonations, Instant::now());
     let mut denials = Vec::new();
-    for mode in Mode::all(&request.user, &wanted) {
-        match Box::pin(allows(authorizer, metrics, request, mode, &wanted)).await {
+    for mode in Mode::applicable_modes(&request.user, &wanted) {
+        match Box::pin(authorize_mode(authorizer, metrics, request, mode, &wanted)).await {
             Ok(()) => {
                 attempts.record(mode.label(), true, start);
                 return Ok(Some((with_implied_groups(mode.identity(wanted)), mode.name())));
@@ -49,7 +49,7 @@ pub async fn apply(
 }
 
 /// Authorizes one mode. A denial comes with the number of steps that passed.
-async fn allows(
+async fn authorize_mode(
     authorizer: &Authorizer,
     metrics: &AuthMetrics,
     request: &Request,
@@ -57,8 +57,8 @@ async fn allows(
     wanted: &User,
 ) -> Result<(), (usize, ApiError)> {
     let requester = mode.requester(&request.user);
-    let (mut wildcards, mut covered) = (mode.wildcards(wanted), Vec::new());
-    for (passed, step) in mode.steps(wanted, &request.info).into_iter().enumerate() {
+    let (mut wildcards, mut covered) = (mode.wildcard_checks(wanted), Vec::new());
+    for (passed, step) in mode.required_checks(wanted, &request.info).into_iter().enumerate() {
         let asked = step.map_err(|error| (passed, error))?;
         // The verb keeps a request for a resource named `groups` apart from an impersonated group.
         let covers = |wildcard: &Attributes| (&wildcard.verb, &wildcard.resource) == (&asked.verb, &asked.resource);
@@ -150,7 +150,7 @@ mod tests {
     use super::*;
 
     fn asked(wanted: &User) -> Vec<Attributes> {
-        Mode::Unconstrained.steps(wanted, &RequestInfo::default()).into_iter().flatten().collect()
+        Mode::Unconstrained.required_checks(wanted, &RequestInfo::default()).into_iter().flatten().collect()
     }
 
     #[test]

@@ -18,7 +18,7 @@ const WILDCARD_THRESHOLD: usize = 4;
 const ASSOCIATED_NODE_KEYS: &str = "authentication.kubernetes.io/associated-node-keys";
 
 /// An authorization check, or an error that no permission can override.
-pub type Step = Result<Attributes, ApiError>;
+pub type AuthorizationCheck = Result<Attributes, ApiError>;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Mode {
@@ -33,9 +33,9 @@ pub enum Mode {
 
 impl Mode {
     /// Returns the modes in which `user` could impersonate `wanted`, the narrowest first.
-    pub fn all(user: &User, wanted: &User) -> impl Iterator<Item = Self> + use<> {
+    pub fn applicable_modes(user: &User, wanted: &User) -> impl Iterator<Item = Self> + use<> {
         let is_bare = wanted.uid.is_empty() && wanted.groups.is_empty() && wanted.extra.is_empty();
-        let (node, is_account) = (node(&wanted.name), parse_service_account(&wanted.name).is_some());
+        let (node, is_account) = (node_name(&wanted.name), parse_service_account(&wanted.name).is_some());
         let modes = [
             (Self::AssociatedNode, is_bare && node.is_some() && node == user.associated_node()),
             (Self::ArbitraryNode, is_bare && node.is_some()),
@@ -47,17 +47,17 @@ impl Mode {
     }
 
     /// Returns the checks that must all pass: the request, then each part of the identity.
-    pub fn steps(self, wanted: &User, info: &RequestInfo) -> Vec<Step> {
+    pub fn required_checks(self, wanted: &User, info: &RequestInfo) -> Vec<AuthorizationCheck> {
         let Some(mode) = self.name() else {
-            return self.parts(wanted, "impersonate", "").into_iter().map(Ok).collect();
+            return self.identity_checks(wanted, "impersonate", "").into_iter().map(Ok).collect();
         };
         let request = Attributes { verb: format!("impersonate-on:{mode}:{}", info.verb), ..Attributes::from(info) };
-        let parts = self.parts(wanted, &format!("impersonate:{mode}"), AUTHENTICATION);
+        let parts = self.identity_checks(wanted, &format!("impersonate:{mode}"), AUTHENTICATION);
         std::iter::once(Ok(request)).chain(parts.into_iter().map(check_constrained)).collect()
     }
 
     /// Returns the checks that, if allowed, replace the steps about the same resource.
-    pub fn wildcards(self, wanted: &User) -> Vec<Attributes> {
+    pub fn wildcard_checks(self, wanted: &User) -> Vec<Attributes> {
         let Some(mode) = self.name() else { return Vec::new() };
         let all = |resource: &str, subresource: &str| Attributes {
             subresource: subresource.to_owned(),
@@ -103,9 +103,9 @@ impl Mode {
     }
 
     /// Returns one check for each part of the identity. `group` is the API group of the `users` and `groups` resources.
-    fn parts(self, wanted: &User, verb: &str, group: &str) -> Vec<Attributes> {
+    fn identity_checks(self, wanted: &User, verb: &str, group: &str) -> Vec<Attributes> {
         let ask = |group: &str, resource: &str, name: &str| Attributes::resource(verb, group, resource, "", name);
-        let mut checks = vec![match (self, node(&wanted.name), parse_service_account(&wanted.name)) {
+        let mut checks = vec![match (self, node_name(&wanted.name), parse_service_account(&wanted.name)) {
             // The permission is for the requester's own node, whatever its name is.
             (Self::AssociatedNode, ..) => ask(group, "nodes", "*"),
             (Self::ArbitraryNode, Some(node), _) => ask(group, "nodes", node),
@@ -125,12 +125,12 @@ impl Mode {
     }
 }
 
-fn node(user: &str) -> Option<&str> {
+fn node_name(user: &str) -> Option<&str> {
     user.strip_prefix("system:node:").filter(|name| names::dns_1123_subdomain(name).is_empty())
 }
 
 /// Rejects identities that no constrained mode may impersonate.
-fn check_constrained(part: Attributes) -> Step {
+fn check_constrained(part: Attributes) -> AuthorizationCheck {
     let what = match (part.resource.as_str(), part.name.as_str()) {
         ("groups", "") => "the empty string group",
         ("groups", MASTERS) => "the system:masters group",
@@ -160,7 +160,7 @@ mod tests {
             let groups = groups.iter().map(|group| (*group).to_owned()).collect();
             let wanted = User { name: name.to_owned(), groups, ..User::default() };
             assert_eq!(
-                Vec::from_iter(Mode::all(&User::default(), &wanted)),
+                Vec::from_iter(Mode::applicable_modes(&User::default(), &wanted)),
                 [expected, &[Mode::Unconstrained]].concat()
             );
         };
@@ -177,7 +177,7 @@ mod tests {
             let extra = [("a.io/k".to_owned(), vec!["v".to_owned(); values])].into();
             let wanted = User { groups: vec!["g".to_owned(); groups], extra, ..User::default() };
             Vec::from_iter(
-                mode.wildcards(&wanted).iter().map(|a| format!("{}/{} {}", a.resource, a.subresource, a.name)),
+                mode.wildcard_checks(&wanted).iter().map(|a| format!("{}/{} {}", a.resource, a.subresource, a.name)),
             )
         };
         assert_eq!(wildcards(Mode::UserInfo, 4, 3), ["groups/ *"]);
@@ -200,7 +200,7 @@ mod tests {
         {
             let wanted =
                 User { name: "joe".into(), extra: [(key.into(), vec![value.into()])].into(), ..User::default() };
-            let steps = Mode::UserInfo.steps(&wanted, &RequestInfo::default());
+            let steps = Mode::UserInfo.required_checks(&wanted, &RequestInfo::default());
             assert_eq!(steps.iter().all(Result::is_ok), expected, "{key}={value}");
         }
     }

@@ -16,11 +16,11 @@ impl Tokens {
         let keys = self.keys.load();
         if legacy_token::has_legacy_issuer(token) {
             let verify = || keys.verify::<legacy_token::Claims>(token, &[legacy_token::ISSUER.to_owned()]);
-            let claims = keys.verified_legacy.get_or(token, verify);
+            let claims = keys.verified_legacy.get_or_verify(token, verify);
             return claims.map(|claims| self.legacy_annotations(&claims, token)).unwrap_or_default();
         }
-        let claims = keys.verified.get_or(token, || keys.verify::<Claims>(token, &self.issuers));
-        claims.ok().and_then(|claims| stale(&claims, Timestamp::now())).into_iter().collect()
+        let claims = keys.verified.get_or_verify(token, || keys.verify::<Claims>(token, &self.issuers));
+        claims.ok().and_then(|claims| stale_token_annotation(&claims, Timestamp::now())).into_iter().collect()
     }
 
     fn legacy_annotations(&self, claims: &legacy_token::Claims, token: &str) -> Vec<Annotation> {
@@ -40,7 +40,7 @@ impl Tokens {
 }
 
 /// Describes a token that is valid only because its requested lifetime was extended.
-fn stale(claims: &Claims, now: Timestamp) -> Option<Annotation> {
+fn stale_token_annotation(claims: &Claims, now: Timestamp) -> Option<Annotation> {
     let seconds = now.as_second().saturating_sub(claims.private.warnafter?);
     (seconds > 0 && now.as_second() <= claims.exp)
         .then(|| ("stale-token", format!("subject: {}, seconds after warning threshold: {seconds}", claims.sub)))
@@ -57,7 +57,9 @@ mod tests {
         let private = json!({"namespace": "n", "serviceaccount": {"name": "a", "uid": "u"}, "warnafter": 10});
         let claims = json!({"exp": 99, "iat": 0, "nbf": 0, "iss": "i", "sub": "s", "kubernetes.io": private});
         let claims: Claims = serde_json::from_value(claims).expect("claims");
-        let at = |second| stale(&claims, Timestamp::from_second(second).expect("a time")).map(|(_, value)| value);
+        let at = |second| {
+            stale_token_annotation(&claims, Timestamp::from_second(second).expect("a time")).map(|(_, value)| value)
+        };
         let late = "subject: s, seconds after warning threshold: 5".to_owned();
         assert_eq!([10, 15, 100].map(at), [None, Some(late), None]);
     }

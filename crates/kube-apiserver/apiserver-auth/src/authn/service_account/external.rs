@@ -39,7 +39,7 @@ impl ExternalSigner {
         let client = Arc::new(metrics.register(|registry| Client::new(socket, registry)));
         let metadata: MetadataResponse = client.call("Metadata", (), STARTUP_TIMEOUT).await?;
         let keys = Arc::new(ArcSwap::from_pointee(KeySet::new(Vec::new())));
-        let mut fetcher = Fetcher { client: client.clone(), keys: keys.clone(), last: Vec::new() };
+        let mut fetcher = KeyFetcher { client: client.clone(), keys: keys.clone(), last: Vec::new() };
         let interval = fetcher.fetch().await.context("cannot fetch the public keys")?;
         ensure!(!keys.load().verifying.is_empty(), "the signer has no {} key", keys::SUPPORTED);
         let (waiters, queue) = mpsc::channel(MAX_WAITERS);
@@ -58,12 +58,12 @@ impl ExternalSigner {
 
     /// Returns the token with these JSON claims.
     pub async fn sign(&self, claims: &[u8]) -> anyhow::Result<String> {
-        let result = self.assemble(BASE64_URL_SAFE_NO_PAD.encode(claims)).await;
+        let result = self.assemble_token(BASE64_URL_SAFE_NO_PAD.encode(claims)).await;
         self.client.signatures.of([code(&result)]).inc();
         result
     }
 
-    async fn assemble(&self, claims: String) -> anyhow::Result<String> {
+    async fn assemble_token(&self, claims: String) -> anyhow::Result<String> {
         let response = self.client.call("Sign", SignRequest { claims: claims.clone() }, CALL_TIMEOUT).await;
         let SignResponse { header, signature } = response.context("while signing jwt")?;
         let kid = validate_header(&header).context("while validating header")?;
@@ -77,13 +77,13 @@ impl ExternalSigner {
     }
 }
 
-struct Fetcher {
+struct KeyFetcher {
     client: Arc<Client>,
     keys: Arc<ArcSwap<KeySet>>,
     last: Vec<Key>,
 }
 
-impl Fetcher {
+impl KeyFetcher {
     /// Runs until the signer is dropped.
     async fn run(mut self, mut interval: Duration, mut queue: mpsc::Receiver<oneshot::Sender<()>>) {
         let mut waiters = Vec::new();

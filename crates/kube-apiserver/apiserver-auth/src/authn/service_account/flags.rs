@@ -50,7 +50,7 @@ pub struct Flags {
 
 impl Flags {
     /// Limits all lifetimes to the longest that an external signer supports.
-    pub(super) fn limit(&mut self, seconds: i64) -> anyhow::Result<()> {
+    pub(super) fn cap_lifetimes(&mut self, seconds: i64) -> anyhow::Result<()> {
         ensure!(seconds >= MIN_SECONDS, "the signer's maximum token lifetime ({seconds}s) is below {MIN_SECONDS}s");
         ensure!(
             self.longest_seconds == i64::MAX || self.longest_seconds <= seconds,

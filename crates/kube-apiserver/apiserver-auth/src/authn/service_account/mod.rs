@@ -81,7 +81,7 @@ pub struct Tokens {
     signer: Signer,
     caches: Arc<Caches>,
     stale: Counter,
-    legacy_uses: legacy_token::Uses,
+    legacy_uses: legacy_token::PendingTokenUses,
 }
 
 enum Signer {
@@ -161,7 +161,7 @@ impl<C: Clone> VerifiedTokens<C> {
         Self(Mutex::new(HashMap::new()))
     }
 
-    fn get_or(&self, token: &str, verify: impl FnOnce() -> Result<C, Error>) -> Result<C, Error> {
+    fn get_or_verify(&self, token: &str, verify: impl FnOnce() -> Result<C, Error>) -> Result<C, Error> {
         let digest = Sha256::digest(token).into();
         if let Some(claims) = self.0.lock().get(&digest) {
             return Ok(claims.clone());
@@ -178,7 +178,7 @@ impl<C: Clone> VerifiedTokens<C> {
 
 /// An object that a token is bound to.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Ref {
+pub struct BoundObjectRef {
     pub name: String,
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub uid: String,
@@ -188,12 +188,12 @@ pub struct Ref {
 pub struct Private {
     pub namespace: String,
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub node: Option<Ref>,
+    pub node: Option<BoundObjectRef>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub pod: Option<Ref>,
+    pub pod: Option<BoundObjectRef>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub secret: Option<Ref>,
-    pub serviceaccount: Ref,
+    pub secret: Option<BoundObjectRef>,
+    pub serviceaccount: BoundObjectRef,
     /// For a token with an extended lifetime, the requested expiry in Unix seconds.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub warnafter: Option<i64>,
@@ -238,7 +238,7 @@ impl Tokens {
         };
         let signer = ExternalSigner::connect(socket, metrics).await;
         let signer = signer.with_context(|| format!("--service-account-signing-endpoint={socket}"))?;
-        flags.limit(signer.max_expiration_seconds)?;
+        flags.cap_lifetimes(signer.max_expiration_seconds)?;
         let keys = signer.keys.clone();
         Ok(Self::new(flags, Signer::External(signer), keys, caches, metrics))
     }
@@ -267,12 +267,12 @@ impl Tokens {
             signer,
             caches,
             stale,
-            legacy_uses: legacy_token::Uses::default(),
+            legacy_uses: legacy_token::PendingTokenUses::default(),
         }
     }
 
     /// Returns the uses of token Secrets that have not been recorded yet.
-    pub fn legacy_uses(&self) -> &legacy_token::Uses {
+    pub fn legacy_uses(&self) -> &legacy_token::PendingTokenUses {
         &self.legacy_uses
     }
 
@@ -356,7 +356,7 @@ impl Tokens {
         }
         let keys = self.keys_for(token).await;
         let verify = || keys.verify::<Claims>(token, &self.issuers);
-        let claims = keys.verified.get_or(token, verify)?;
+        let claims = keys.verified.get_or_verify(token, verify)?;
         if claims.exp.saturating_add(LEEWAY_SECONDS.cast_signed()) < Timestamp::now().as_second() {
             return Err(Error::Expired);
         }
@@ -367,10 +367,10 @@ impl Tokens {
             return Err(Error::Foreign);
         }
         let audiences = self.matching_audiences(&claims.aud, audiences)?;
-        if self.check_bound(&claims).is_err() {
+        if self.check_bound_objects(&claims).is_err() {
             // The bound object may be newer than the cache.
-            drop(self.caches.fresh().await);
-            self.check_bound(&claims)?;
+            drop(self.caches.wait_until_fresh().await);
+            self.check_bound_objects(&claims)?;
         }
         if claims.private.warnafter.is_some_and(|end| end < Timestamp::now().as_second()) {
             self.stale.inc();
@@ -382,10 +382,10 @@ impl Tokens {
     async fn authenticate_legacy(&self, token: &str, audiences: &[String]) -> Result<Authenticated, Error> {
         let keys = self.keys_for(token).await;
         let verify = || keys.verify::<legacy_token::Claims>(token, &[legacy_token::ISSUER.to_owned()]);
-        let claims = keys.verified_legacy.get_or(token, verify)?;
+        let claims = keys.verified_legacy.get_or_verify(token, verify)?;
         let audiences = self.matching_audiences(&self.audiences, audiences)?;
         if self.check_legacy(&claims, token).is_err() {
-            drop(self.caches.fresh().await);
+            drop(self.caches.wait_until_fresh().await);
             self.check_legacy(&claims, token)?;
         }
         let groups = service_account_groups(&claims.namespace);
@@ -422,25 +422,25 @@ impl Tokens {
     }
 
     /// Checks that every object that the token is bound to still exists, with the same UID.
-    fn check_bound(&self, claims: &Claims) -> Result<(), Error> {
+    fn check_bound_objects(&self, claims: &Claims) -> Result<(), Error> {
         let private = &claims.private;
         let within = |name: &str| format!("{}/{name}", private.namespace);
-        self.check("serviceaccounts", &within(&private.serviceaccount.name), &private.serviceaccount)?;
+        self.check_object_exists("serviceaccounts", &within(&private.serviceaccount.name), &private.serviceaccount)?;
         if let Some(pod) = &private.pod {
-            self.check("pods", &within(&pod.name), pod)?;
+            self.check_object_exists("pods", &within(&pod.name), pod)?;
         }
         if let Some(secret) = &private.secret {
-            self.check("secrets", &within(&secret.name), secret)?;
+            self.check_object_exists("secrets", &within(&secret.name), secret)?;
         }
         match &private.node {
             // In a pod's token the node is only informational. It is checked only if the token is bound to the node
             // itself.
-            Some(node) if private.pod.is_none() => self.check("minions", &node.name, node),
+            Some(node) if private.pod.is_none() => self.check_object_exists("minions", &node.name, node),
             _ => Ok(()),
         }
     }
 
-    fn check(&self, path: &str, key: &str, wanted: &Ref) -> Result<(), Error> {
+    fn check_object_exists(&self, path: &str, key: &str, wanted: &BoundObjectRef) -> Result<(), Error> {
         let cache: Option<&Arc<Cache>> = self.caches.get(path);
         match cache.and_then(|c| c.get(key)) {
             Some(found) if *found.uid == *wanted.uid && !is_past_deletion_grace(&found, Timestamp::now()) => Ok(()),
@@ -507,10 +507,10 @@ mod tests {
     #[test]
     fn a_signature_is_verified_once_and_a_refusal_is_not_kept() {
         let verified = VerifiedTokens::new();
-        assert!(verified.get_or("a", || Err(Error::Foreign)).is_err());
-        assert_eq!(verified.get_or("a", || Ok(1)).expect("verified"), 1);
-        assert_eq!(verified.get_or("a", || unreachable!("it is known")).expect("known"), 1);
-        assert_eq!(verified.get_or("b", || Ok(2)).expect("verified"), 2);
+        assert!(verified.get_or_verify("a", || Err(Error::Foreign)).is_err());
+        assert_eq!(verified.get_or_verify("a", || Ok(1)).expect("verified"), 1);
+        assert_eq!(verified.get_or_verify("a", || unreachable!("it is known")).expect("known"), 1);
+        assert_eq!(verified.get_or_verify("b", || Ok(2)).expect("verified"), 2);
     }
 
     #[test]

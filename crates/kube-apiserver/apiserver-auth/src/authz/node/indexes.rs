@@ -18,17 +18,17 @@ const SLACK: usize = 64;
 type NodePods = HashMap<Box<str>, (u64, References)>;
 
 #[derive(Default)]
-pub struct PodReferences(Mutex<ByNode>);
+pub struct PodReferences(Mutex<ReferencesByNode>);
 
 #[derive(Default)]
-struct ByNode {
+struct ReferencesByNode {
     nodes: HashMap<Box<str>, Arc<Mutex<NodePods>>>,
     clean_at: usize,
 }
 
 impl PodReferences {
     /// Returns whether `test` holds for the key and references of a pod on the node. An empty namespace means all.
-    pub fn any(
+    pub fn any_pod_matches(
         &self,
         pods: &Cache,
         node: &str,

@@ -9,7 +9,7 @@ use serde_saphyr::granit_parser::{Event, Parser, ScalarStyle};
 const MAX_REPORTED: usize = 100;
 
 /// A collection whose end has not been read yet.
-enum Open<'a> {
+enum OpenCollection<'a> {
     Sequence,
     Mapping { keys: HashSet<Cow<'a, str>>, key: Option<Node<'a>> },
 }
@@ -28,11 +28,11 @@ pub(super) fn find(yaml: &str) -> Vec<String> {
         let line = Some(span.start.line());
         let node = match event {
             Event::SequenceStart { .. } => {
-                open.push((line, Open::Sequence));
+                open.push((line, OpenCollection::Sequence));
                 continue;
             }
             Event::MappingStart { .. } => {
-                open.push((line, Open::Mapping { keys: HashSet::new(), key: None }));
+                open.push((line, OpenCollection::Mapping { keys: HashSet::new(), key: None }));
                 continue;
             }
             Event::SequenceEnd { .. } | Event::MappingEnd { .. } => {
@@ -45,7 +45,7 @@ pub(super) fn find(yaml: &str) -> Vec<String> {
             Event::Alias { .. } => Node { text: None, line },
             _ => continue,
         };
-        let Some((_, Open::Mapping { keys, key })) = open.last_mut() else { continue };
+        let Some((_, OpenCollection::Mapping { keys, key })) = open.last_mut() else { continue };
         match key.take() {
             None => *key = Some(node),
             Some(Node { text: Some(name), line }) if name != "<<" => {

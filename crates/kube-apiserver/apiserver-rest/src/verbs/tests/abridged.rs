@@ -17,7 +17,7 @@ async fn compare(cluster: &Fixture, method: &str, path: &str, manager: &str, bod
     let mut expected = cluster.serve(&dry).await;
     let got = cluster.serve(&real).await;
     if let (Ok(expected), Ok(got)) = (&mut expected, &got) {
-        meta::copy(&mut expected["metadata"], &got["metadata"], "resourceVersion");
+        meta::copy_field(&mut expected["metadata"], &got["metadata"], "resourceVersion");
     }
     assert_eq!(got.as_ref().map_err(ToString::to_string), expected.as_ref().map_err(ToString::to_string), "{body}");
     assert_eq!(real.warnings(), dry.warnings());

@@ -20,7 +20,7 @@ use apiserver_model::http::query::Query;
 use apiserver_model::options::Deletion;
 use apiserver_model::user::User;
 use apiserver_model::webhook::{Clients, ServiceAddress, WebhookTransport};
-use apiserver_request::connections::Callers;
+use apiserver_request::connections::ConnectionLimiter;
 use apiserver_request::request::{Request, Writer};
 use apiserver_storage::cache::Caches;
 use apiserver_storage::keyed_mutex::KeyedMutex;
@@ -35,7 +35,7 @@ use serde_json::{Value, json};
 use tokio::io::AsyncWriteExt as _;
 
 use crate::verbs::{mutating, patch};
-use crate::write::deps::{AdmissionChain, ConfiguredChain, Verdict, Write, WriteDeps};
+use crate::write::deps::{AdmissionChain, AdmissionFuture, ConfiguredChain, Write, WriteDeps};
 use crate::write::update::Rules;
 use crate::write::{self, delete};
 
@@ -100,7 +100,7 @@ impl Fixture {
     }
 
     /// Runs the verb of a write request, and returns the resulting object.
-    pub fn serve<'a>(&'a self, request: &'a Request) -> Verdict<'a, Value> {
+    pub fn serve<'a>(&'a self, request: &'a Request) -> AdmissionFuture<'a, Value> {
         Box::pin(async move {
             let info = &request.info;
             let (kind, status) = (self.kind(&info.group, &info.version, &info.resource), info.subresource == "status");
@@ -142,7 +142,7 @@ pub async fn request(method: &str, path: &str, format: &str, body: &[u8]) -> Req
     let received = received.recv().await.expect("a request");
     let query = Query::parse(received.uri().query().unwrap_or_default());
     let info = RequestInfo::parse(received.method(), received.uri().path(), &query);
-    let (caller, _) = Callers::new(1).admit(Ipv4Addr::LOCALHOST.into()).await.expect("room for one");
+    let (caller, _) = ConnectionLimiter::new(1).admit(Ipv4Addr::LOCALHOST.into()).await.expect("room for one");
     let mut request = Request::new(received, caller, info, query, http::HeaderValue::from_static("test"));
     request.user = User::loopback();
     request
@@ -152,7 +152,7 @@ pub async fn request(method: &str, path: &str, format: &str, body: &[u8]) -> Req
 struct CheckedChain<'a>(&'a Fixture, ConfiguredChain<'a>);
 
 impl AdmissionChain for CheckedChain<'_> {
-    fn mutate<'a>(&'a self, write: Write<'a>, new: &'a mut Draft) -> Verdict<'a> {
+    fn mutate<'a>(&'a self, write: Write<'a>, new: &'a mut Draft) -> AdmissionFuture<'a> {
         Box::pin(async move {
             self.1.mutate(write, new).await?;
             *self.0.mutated.lock() = Value::clone(new);
@@ -160,13 +160,14 @@ impl AdmissionChain for CheckedChain<'_> {
         })
     }
 
-    fn validate<'a>(&'a self, write: Write<'a>, new: &'a Draft) -> Verdict<'a> {
+    fn validate<'a>(&'a self, write: Write<'a>, new: &'a Draft) -> AdmissionFuture<'a> {
         let Write { kind, writer, subresource, old, is_abridged } = write;
         *self.0.was_abridged.lock() = is_abridged;
         let rules = if subresource.is_empty() { Rules::Main } else { Rules::Status };
-        let (mut expected, ctx) = (self.0.mutated.lock().clone(), write::context(new, writer, rules, subresource));
+        let (mut expected, ctx) =
+            (self.0.mutated.lock().clone(), write::strategy_context(new, writer, rules, subresource));
         for field in ["name", "uid", "creationTimestamp", "generation", "resourceVersion"] {
-            api::meta::copy(&mut expected["metadata"], &new["metadata"], field);
+            api::meta::copy_field(&mut expected["metadata"], &new["metadata"], field);
         }
         write::drop_gated(false, kind, &mut expected, old);
         match old {
@@ -182,18 +183,18 @@ impl AdmissionChain for CheckedChain<'_> {
         self.1.validate(write, new)
     }
 
-    fn charge<'a>(&'a self, write: Write<'a>, new: &'a Value) -> Verdict<'a, Charge> {
+    fn charge_quota<'a>(&'a self, write: Write<'a>, new: &'a Value) -> AdmissionFuture<'a, Charge> {
         let take_name = std::mem::take(&mut *self.0.take_next_name.lock());
         Box::pin(async move {
             if take_name {
                 let objects = self.0.objects(write.kind);
                 objects.write(write.kind, &objects.encode(write.kind, new).await?, 0.into(), false).await?;
             }
-            self.1.charge(write, new).await
+            self.1.charge_quota(write, new).await
         })
     }
 
-    fn has_status_rules<'a>(&'a self, kind: &'a Kind, writer: &'a Writer<'a>) -> Verdict<'a, bool> {
+    fn has_status_rules<'a>(&'a self, kind: &'a Kind, writer: &'a Writer<'a>) -> AdmissionFuture<'a, bool> {
         self.1.has_status_rules(kind, writer)
     }
 
@@ -209,8 +210,8 @@ impl AdmissionChain for CheckedChain<'_> {
         self.1.type_check(kind, new);
     }
 
-    fn refund(&self, charge: Charge) -> BoxFuture<'_, ()> {
-        self.1.refund(charge)
+    fn refund_quota(&self, charge: Charge) -> BoxFuture<'_, ()> {
+        self.1.refund_quota(charge)
     }
 
     fn active_namespace<'a>(
@@ -218,7 +219,7 @@ impl AdmissionChain for CheckedChain<'_> {
         write: Write<'a>,
         new: &'a Value,
         fresh: bool,
-    ) -> Verdict<'a, Option<(String, u64)>> {
+    ) -> AdmissionFuture<'a, Option<(String, u64)>> {
         self.1.active_namespace(write, new, fresh)
     }
 
@@ -228,7 +229,7 @@ impl AdmissionChain for CheckedChain<'_> {
         writer: &'a Writer<'a>,
         old: &'a Value,
         options: &'a Deletion,
-    ) -> Verdict<'a> {
+    ) -> AdmissionFuture<'a> {
         self.1.delete(kind, writer, old, options)
     }
 }
@@ -252,7 +253,7 @@ impl WebhookTransport for Fixture {
         &self.clients
     }
 
-    fn sync_services(&self) -> Verdict<'_> {
+    fn sync_services(&self) -> AdmissionFuture<'_> {
         Box::pin(std::future::ready(Ok(())))
     }
 
@@ -282,11 +283,11 @@ impl DynamicContext for Fixture {
 }
 
 impl QuotaStorage for Fixture {
-    fn get_quota<'a>(&'a self, _namespace: &'a str, _name: &'a str) -> Verdict<'a, Option<Current>> {
+    fn get_quota<'a>(&'a self, _namespace: &'a str, _name: &'a str) -> AdmissionFuture<'a, Option<Current>> {
         unreachable!("these tests have no quotas")
     }
 
-    fn update_quota<'a>(&'a self, _quota: &'a Value, _revision: u64) -> Verdict<'a, Swapped> {
+    fn update_quota<'a>(&'a self, _quota: &'a Value, _revision: u64) -> AdmissionFuture<'a, Swapped> {
         unreachable!("these tests have no quotas")
     }
 }
@@ -304,7 +305,7 @@ impl AdmissionContext for Fixture {
         &self.metrics.1
     }
 
-    fn create_namespace(&self, _name: String) -> Verdict<'_> {
+    fn create_namespace(&self, _name: String) -> AdmissionFuture<'_> {
         unreachable!("these tests do not enable NamespaceAutoProvision")
     }
 

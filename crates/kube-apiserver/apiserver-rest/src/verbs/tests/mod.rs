@@ -61,7 +61,7 @@ async fn frequent_writes_decode_once_and_encode_once() -> Result<(), ApiError> {
     lease["spec"]["renewTime"] = "2026-01-01T00:00:10.000001Z".into();
     let node = cluster.kind("coordination.k8s.io", "v1", "leases").message.as_ref().expect("a protobuf message");
     let message = protobuf::encode(lease.to_string().as_bytes(), node).map_err(ApiError::internal)?;
-    let body = protobuf::wrap("coordination.k8s.io/v1", "Lease", &message);
+    let body = protobuf::wrap_in_envelope("coordination.k8s.io/v1", "Lease", &message);
     let renewed = cluster.serve(&request("PUT", LEASE, protobuf::MEDIA_TYPE, &body).await).await?;
     assert_eq!((*cluster.conversions.lock(), &renewed["spec"]), ([1, 1, 1, 1], &lease["spec"]));
     Ok(())
@@ -178,7 +178,7 @@ async fn a_deleted_pod_waits_for_its_grace_period_and_its_finalizers() -> Result
                 &json!({"deletionGracePeriodSeconds": seconds, "generation": 2}),
             );
             for field in ["deletionTimestamp", "resourceVersion"] {
-                meta::copy(&mut expected["metadata"], &marked["metadata"], field);
+                meta::copy_field(&mut expected["metadata"], &marked["metadata"], field);
             }
             assert_eq!((meta::is_deleting(&marked), &marked), (true, &expected));
         }
@@ -200,13 +200,16 @@ async fn get_and_list_need_only_the_resource_store() -> Result<(), ApiError> {
     for (name, expected) in [("a", Some(created)), ("c", None)] {
         let request = &request("GET", &format!("{PODS}/{name}"), "application/json", b"").await;
         assert_eq!(
-            read::find(&Read { resource, kind, request, features: kind.features }).await?.map(|entry| entry.value()),
+            read::find_object(&Read { resource, kind, request, features: kind.features })
+                .await?
+                .map(|entry| entry.value()),
             expected
         );
     }
     for (query, names, continues) in [("", "ab", false), ("limit=1", "a", true), ("labelSelector=!app", "b", false)] {
         let request = &request("GET", &format!("{PODS}?{query}"), "application/json", b"").await;
-        let page = read::select(&Read { resource, kind, request, features: kind.features }, &cluster, false).await?;
+        let page =
+            read::select_objects(&Read { resource, kind, request, features: kind.features }, &cluster, false).await?;
         let found: String = page.items.map(|entry| entry.name().to_owned()).collect();
         assert_eq!((&*found, page.next_after.is_some()), (names, continues), "{query}");
     }

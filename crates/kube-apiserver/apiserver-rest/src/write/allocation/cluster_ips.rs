@@ -22,7 +22,7 @@ const FAMILY: &str = "ipaddress.kubernetes.io/ip-family";
 const MANAGED_BY: &str = "ipaddress.kubernetes.io/managed-by";
 const MANAGER: &str = "ipallocator.k8s.io";
 /// How long an IPAddress may lack its Service, which is written after it.
-const GRACE: SignedDuration = SignedDuration::from_secs(60);
+const ORPHAN_GRACE_PERIOD: SignedDuration = SignedDuration::from_secs(60);
 
 #[derive(Debug)]
 pub enum Error {
@@ -51,24 +51,24 @@ fn ranges(api: &dyn WriteContext) -> Vec<IpNet> {
 
 /// Returns the first and last usable address of a range, if it has any. The network and broadcast addresses are
 /// excluded.
-pub fn bounds(range: IpNet) -> Option<(IpAddr, IpAddr)> {
-    let first = number(range.network()).checked_add(1)?;
-    let last = number(range.broadcast()).checked_sub(range.addr().is_ipv4().into())?;
-    (first <= last).then(|| (address(range, first), address(range, last)))
+pub fn usable_bounds(range: IpNet) -> Option<(IpAddr, IpAddr)> {
+    let first = address_to_u128(range.network()).checked_add(1)?;
+    let last = address_to_u128(range.broadcast()).checked_sub(range.addr().is_ipv4().into())?;
+    (first <= last).then(|| (address_from_u128(range, first), address_from_u128(range, last)))
 }
 
 fn contains(range: IpNet, address: IpAddr) -> bool {
-    bounds(range).is_some_and(|(first, last)| (first..=last).contains(&address))
+    usable_bounds(range).is_some_and(|(first, last)| (first..=last).contains(&address))
 }
 
-fn number(address: IpAddr) -> u128 {
+fn address_to_u128(address: IpAddr) -> u128 {
     match address {
         IpAddr::V4(address) => address.to_bits().into(),
         IpAddr::V6(address) => address.to_bits(),
     }
 }
 
-fn address(range: IpNet, number: u128) -> IpAddr {
+fn address_from_u128(range: IpNet, number: u128) -> IpAddr {
     match range {
         IpNet::V4(_) => Ipv4Addr::from_bits(u32::try_from(number).expect("it lies in the range")).into(),
         IpNet::V6(_) => Ipv6Addr::from_bits(number).into(),
@@ -76,7 +76,7 @@ fn address(range: IpNet, number: u128) -> IpAddr {
 }
 
 /// Waits until the caches have this server's own writes, such as an added range or a released address.
-async fn catch_up(api: &dyn WriteContext) -> Result<(), Error> {
+async fn wait_for_own_writes(api: &dyn WriteContext) -> Result<(), Error> {
     for path in ["servicecidrs", "ipaddresses"] {
         api.caches().wait_for_own_writes(api.cached(path)).await.map_err(Error::Api)?;
     }
@@ -84,36 +84,36 @@ async fn catch_up(api: &dyn WriteContext) -> Result<(), Error> {
 }
 
 pub async fn take(api: &dyn WriteContext, address: IpAddr, service: &Value, dry_run: bool) -> Result<(), Error> {
-    catch_up(api).await?;
+    wait_for_own_writes(api).await?;
     if !ranges(api).into_iter().any(|range| contains(range, address)) {
         return Err(Error::OutOfRange);
     }
     match dry_run {
         true if api.cached("ipaddresses").get(&address.to_string()).is_some() => Err(Error::Taken),
         true => Ok(()),
-        false => claim(api, address, service).await,
+        false => create_ip_address(api, address, service).await,
     }
 }
 
 /// Allocates a free address of an IP family. `seed` chooses where the search begins.
-pub async fn next(
+pub async fn allocate_any(
     api: &dyn WriteContext,
     family: &str,
     seed: u64,
     service: &Value,
     dry_run: bool,
 ) -> Result<IpAddr, Error> {
-    catch_up(api).await?;
+    wait_for_own_writes(api).await?;
     let cache = api.cached("ipaddresses").clone();
-    for range in ranges(api).into_iter().filter(|range| families::of(range.addr()) == family) {
-        for address in order(range, seed) {
+    for range in ranges(api).into_iter().filter(|range| families::family_of(range.addr()) == family) {
+        for address in allocation_order(range, seed) {
             if cache.get(&address.to_string()).is_some() {
                 continue;
             }
             if dry_run {
                 return Ok(address);
             }
-            match claim(api, address, service).await {
+            match create_ip_address(api, address, service).await {
                 Err(Error::Taken) => {}
                 claimed => return claimed.map(|()| address),
             }
@@ -124,21 +124,21 @@ pub async fn next(
 
 /// Returns the addresses in allocation order. The lowest min(max(16, size/16), 256) come last, so that addresses that
 /// users pick there rarely collide. A small range reserves none (KEP-3070).
-fn order(range: IpNet, seed: u64) -> impl Iterator<Item = IpAddr> {
-    let numbers = bounds(range).into_iter().flat_map(move |(first, last)| {
-        let (first, last) = (number(first), number(last));
+fn allocation_order(range: IpNet, seed: u64) -> impl Iterator<Item = IpAddr> {
+    let numbers = usable_bounds(range).into_iter().flat_map(move |(first, last)| {
+        let (first, last) = (address_to_u128(first), address_to_u128(last));
         let size = last - first + 1;
         let from = first + if size <= 16 { 0 } else { (size / 16).clamp(16, 256) };
         let start = from + u128::from(seed) % (last - from + 1);
         (start..=last).chain(from..start).chain(first..from)
     });
-    numbers.map(move |number| address(range, number))
+    numbers.map(move |number| address_from_u128(range, number))
 }
 
-async fn claim(api: &dyn WriteContext, address: IpAddr, service: &Value) -> Result<(), Error> {
+async fn create_ip_address(api: &dyn WriteContext, address: IpAddr, service: &Value) -> Result<(), Error> {
     let object = json!({
         "apiVersion": "networking.k8s.io/v1", "kind": "IPAddress",
-        "metadata": {"name": address.to_string(), "labels": {FAMILY: families::of(address), MANAGED_BY: MANAGER}},
+        "metadata": {"name": address.to_string(), "labels": {FAMILY: families::family_of(address), MANAGED_BY: MANAGER}},
         "spec": {"parentRef": {"resource": "services", "namespace": meta::namespace(service), "name": meta::name(service)}},
     });
     let kind = api.kind("networking.k8s.io", "v1", "ipaddresses");
@@ -168,25 +168,25 @@ async fn release_one(api: &dyn WriteContext, address: &str, uid: Option<String>)
 /// two writes, and Services that predate IPAddress objects have none.
 pub fn repair(api: &dyn WriteContext) -> BoxFuture<'_, Result<(), ApiError>> {
     Box::pin(async move {
-        api.caches().fresh().await?;
+        api.caches().wait_until_fresh().await?;
         // Objects are decoded one at a time, because a decoded one is many times its cached size.
         let mut held: BTreeMap<IpAddr, Arc<Entry>> = BTreeMap::new();
         // Skip the repair while a Service is unreadable, so that it keeps its address.
         let Ok(services) = api.cached("services/specs").in_namespace_checked("") else { return Ok(()) };
         for service in services {
-            held.extend(of(&service.value()).into_iter().map(|address| (address, service.clone())));
+            held.extend(addresses_of(&service.value()).into_iter().map(|address| (address, service.clone())));
         }
         let known = api.cached("ipaddresses").all();
         let named: BTreeSet<IpAddr> = known.iter().filter_map(|entry| entry.name().parse().ok()).collect();
         for (address, service) in held.iter().filter(|(address, _)| !named.contains(address)) {
-            if let Err(Error::Api(error)) = claim(api, *address, &service.value()).await {
+            if let Err(Error::Api(error)) = create_ip_address(api, *address, &service.value()).await {
                 return Err(error);
             }
         }
         let now = Timestamp::now();
         let old = |object: &Value| {
             let made = meta::time(meta::text(object, "creationTimestamp"));
-            made.is_none_or(|made| now.duration_since(made) > GRACE)
+            made.is_none_or(|made| now.duration_since(made) > ORPHAN_GRACE_PERIOD)
         };
         let ours =
             |object: &Value| object.pointer("/metadata/labels").is_some_and(|labels| labels[MANAGED_BY] == MANAGER);
@@ -207,7 +207,7 @@ pub fn repair(api: &dyn WriteContext) -> BoxFuture<'_, Result<(), ApiError>> {
 }
 
 /// Returns the ClusterIPs of a Service.
-pub fn of(service: &Value) -> Vec<IpAddr> {
+pub fn addresses_of(service: &Value) -> Vec<IpAddr> {
     let named = service["spec"]["clusterIPs"].as_array().into_iter().flatten();
     named.filter_map(|address| address.as_str()?.parse().ok()).collect()
 }
@@ -217,7 +217,7 @@ mod tests {
     use super::*;
 
     fn given(range: &str, seed: u64) -> impl Iterator<Item = String> {
-        order(range.parse().expect("a range"), seed).map(|address| address.to_string())
+        allocation_order(range.parse().expect("a range"), seed).map(|address| address.to_string())
     }
 
     #[test]

@@ -19,7 +19,7 @@ impl NodePortLock {
     /// Takes the lock in a separate task, so that a request that is cancelled at any point leaves no key behind.
     pub async fn take(store: &Store) -> Result<Self, Error> {
         let ((wanted, held), (sender, receiver)) = (oneshot::channel(), oneshot::channel());
-        let key = Key {
+        let key = LockKey {
             store: store.clone(),
             name: format!("{}/ranges/nodeportturn", store.prefix()),
             holder_id: uuid::Uuid::new_v4(),
@@ -36,13 +36,13 @@ impl NodePortLock {
     }
 }
 
-struct Key {
+struct LockKey {
     store: Store,
     name: String,
     holder_id: uuid::Uuid,
 }
 
-impl Key {
+impl LockKey {
     async fn write(&self, revision: u64) -> Result<Written, Error> {
         self.store.put(&self.name, revision, self.holder_id.as_bytes()).await
     }

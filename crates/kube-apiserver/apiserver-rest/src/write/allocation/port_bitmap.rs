@@ -61,7 +61,7 @@ impl PortBitmap {
     }
 
     /// Returns a copy with these changes. Ports outside the range are left out, because upstream never allocates them.
-    pub fn with(&self, added: impl IntoIterator<Item = u32>, removed: &[u32]) -> Self {
+    pub fn with_changes(&self, added: impl IntoIterator<Item = u32>, removed: &[u32]) -> Self {
         let kept = self.ports.iter().copied().filter(|port| !removed.contains(port));
         Self { range: self.range.clone(), ports: kept.chain(added).filter(|port| self.range.contains(port)).collect() }
     }
@@ -75,14 +75,14 @@ mod tests {
     use super::*;
 
     fn stored() -> Vec<u8> {
-        protobuf::wrap("v1", "RangeAllocation", b"\x0a\x00\x12\x0b30000-32767\x1a\x02\x02\x01")
+        protobuf::wrap_in_envelope("v1", "RangeAllocation", b"\x0a\x00\x12\x0b30000-32767\x1a\x02\x02\x01")
     }
 
     #[test]
     fn the_last_byte_holds_the_first_ports() {
         let bitmap = PortBitmap::decode(&stored()).expect("valid");
         assert_eq!(*bitmap.ports(), [30_000, 30_009].into());
-        let encoded = bitmap.with([80, 30_016], &[30_009]).encode("a");
+        let encoded = bitmap.with_changes([80, 30_016], &[30_009]).encode("a");
         let object: Value = serde_json::from_slice(&encoded).expect("JSON");
         assert_eq!([&object["range"], &object["data"]], ["30000-32767", "AQAB"]);
         assert!(PortBitmap::decode(br#"{"range":"1-9","data":null}"#).expect("valid").ports().is_empty());
@@ -97,7 +97,7 @@ mod tests {
             let index = rng.random_range(0..bytes.len());
             bytes[index] = rng.random();
             let Some(bitmap) = PortBitmap::decode(&bytes) else { continue };
-            let bitmap = bitmap.with((0..20).map(|_| rng.random_range(29_900..32_900)), &[]);
+            let bitmap = bitmap.with_changes((0..20).map(|_| rng.random_range(29_900..32_900)), &[]);
             assert_eq!(PortBitmap::decode(&bitmap.encode("a")), Some(bitmap));
         }
     }

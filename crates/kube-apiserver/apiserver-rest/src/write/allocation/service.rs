@@ -69,7 +69,7 @@ impl Allocated {
             let live =
                 objects::live(api, api.kind("", "v1", "services"), meta::namespace(service), meta::name(service));
             let Ok(live) = Box::pin(live).await else { return };
-            self.taken.retain(|taken| live.iter().all(|live| !cluster_ips::of(&live.value).contains(taken)));
+            self.taken.retain(|taken| live.iter().all(|live| !cluster_ips::addresses_of(&live.value).contains(taken)));
         }
         cluster_ips::release(api, if outcome == Ok(true) && !self.dry_run { &self.dropped_ips } else { &self.taken })
             .await;
@@ -78,7 +78,7 @@ impl Allocated {
 
 impl ServiceAllocator {
     pub fn new(ranges: &[IpNet], range: (u16, u16)) -> Self {
-        let families = ranges.iter().map(|range| families::of(range.addr())).collect();
+        let families = ranges.iter().map(|range| families::family_of(range.addr())).collect();
         Self { families, range, ports: Arc::default(), is_shared: false.into() }
     }
 
@@ -86,7 +86,7 @@ impl ServiceAllocator {
         self.is_shared.fetch_or(running > 1, Ordering::Relaxed);
     }
 
-    pub fn is_shared(&self) -> bool {
+    pub fn has_other_servers(&self) -> bool {
         self.is_shared.load(Ordering::Relaxed)
     }
 
@@ -97,7 +97,7 @@ impl ServiceAllocator {
         self.set_server_count(
             servers.and_then(|all| all["subsets"][0]["addresses"].as_array().map(Vec::len)).unwrap_or(0),
         );
-        Ok(if self.is_shared() { Some(NodePortLock::take(api.store()).await?) } else { None })
+        Ok(if self.has_other_servers() { Some(NodePortLock::take(api.store()).await?) } else { None })
     }
 
     /// Returns the range with the ports of all Services and of this server's writes in flight marked as taken.
@@ -105,7 +105,7 @@ impl ServiceAllocator {
         // Do this first, so that a write that has finished by now is in the cache when that is read.
         pending.retain(|ports| ports.strong_count() > 0);
         let under_way = Vec::from_iter(pending.iter().filter_map(Weak::upgrade));
-        api.caches().fresh().await?;
+        api.caches().wait_until_fresh().await?;
         let (mut before, mut pool) = (std::mem::take(known), Allocator::new(self.range.0.into(), self.range.1.into()));
         for entry in api.cached("services/specs").all() {
             let read = || if entry.body_contains("odePort") { ports_of(&entry.value()) } else { Vec::new() };
@@ -157,7 +157,7 @@ impl ServiceAllocator {
             }
             service["spec"] = requested.clone();
         }
-        Err(shared_ports::contended())
+        Err(shared_ports::contention_error())
     }
 
     /// Releases the allocations of a deleted Service. It also deletes the Endpoints, so that a new Service of the same
@@ -166,7 +166,7 @@ impl ServiceAllocator {
         if dry_run || !kind.is("", "services") {
             return;
         }
-        cluster_ips::release(api, &cluster_ips::of(service)).await;
+        cluster_ips::release(api, &cluster_ips::addresses_of(service)).await;
         shared_ports::release(api, &ports_of(service)).await;
         let (namespace, name) = (meta::namespace(service), meta::name(service));
         if let Err(error) = loopback::remove(api, api.kind("", "v1", "endpoints"), namespace, name).await {
@@ -187,18 +187,18 @@ impl ServiceAllocator {
         if !kind.is("", "services") || !service.get("spec").is_some_and(Value::is_object) {
             return Ok(allocated);
         }
-        if let Err(error) = self.take(api, old, service, &mut allocated).await {
+        if let Err(error) = self.allocate_ips_and_ports(api, old, service, &mut allocated).await {
             allocated.finish(api, service, Ok(false)).await;
             return Err(error);
         }
-        allocated.dropped_ips = old.map(cluster_ips::of).unwrap_or_default();
-        allocated.dropped_ips.retain(|address| !cluster_ips::of(service).contains(address));
+        allocated.dropped_ips = old.map(cluster_ips::addresses_of).unwrap_or_default();
+        allocated.dropped_ips.retain(|address| !cluster_ips::addresses_of(service).contains(address));
         let kept = ports_of(service);
         allocated.dropped_ports = old.into_iter().flat_map(ports_of).filter(|port| !kept.contains(port)).collect();
         Ok(allocated)
     }
 
-    async fn take(
+    async fn allocate_ips_and_ports(
         &self,
         api: &dyn WriteContext,
         old: Option<&Value>,
@@ -252,7 +252,10 @@ async fn allocate_addresses(
         let given = all.get(at).and_then(|given| given.as_str()?.parse().ok());
         let taken = match given {
             Some(address) => cluster_ips::take(api, address, service, dry_run).await.map(|()| address),
-            None => cluster_ips::next(api, family.as_str().unwrap_or_default(), rand::random(), service, dry_run).await,
+            None => {
+                cluster_ips::allocate_any(api, family.as_str().unwrap_or_default(), rand::random(), service, dry_run)
+                    .await
+            }
         };
         let address = taken.map_err(|error| allocation_error(service, given, error))?;
         allocated.taken.extend((!dry_run).then_some(address));
@@ -282,7 +285,7 @@ fn allocation_error(service: &Value, given: Option<IpAddr>, error: cluster_ips::
 fn apply_defaults(service: &mut Value, old: Option<&Value>, served: &[&str]) -> Result<(), ApiError> {
     let read = |spec: &Value| ServiceSpec::deserialize(spec).map_err(ApiError::internal);
     let mut spec = read(&service["spec"])?;
-    families::settle(&mut spec, old.map(read).transpose()?.as_ref(), served)
+    families::assign_ip_families(&mut spec, old.map(read).transpose()?.as_ref(), served)
         .map_err(|all| invalid_service(service, &all))?;
     if spec.type_.as_deref() == Some("ExternalName") {
         // An ExternalName has no traffic policy. An invalid value is left for validation to reject.
@@ -319,7 +322,7 @@ fn allocate_health_check(
     if given != 0 && old.is_some_and(|old| old["healthCheckNodePort"].as_u64() > Some(0)) {
         return Ok(());
     }
-    let number = take(pool, (given != 0).then_some(given)).map_err(|why| {
+    let number = allocate_node_port(pool, (given != 0).then_some(given)).map_err(|why| {
         let what = if given == 0 { "a" } else { "requested" };
         format!("failed to allocate {what} HealthCheck NodePort {given}: {why}")
     })?;
@@ -354,7 +357,7 @@ fn allocate_ports(
         let allocated = match given {
             None if !wanted => continue,
             Some(own) if held.contains(&own) => Ok(own),
-            _ => take(pool, asked).inspect(|number| taken.push(*number)).map(i64::from),
+            _ => allocate_node_port(pool, asked).inspect(|number| taken.push(*number)).map(i64::from),
         };
         match (allocated, given) {
             (Ok(number), _) => {
@@ -375,7 +378,7 @@ fn node_port(port: &Value) -> Option<i64> {
 }
 
 /// Allocates the given port, or any free one.
-fn take(pool: &mut Allocator, given: Option<u32>) -> Result<u32, String> {
+fn allocate_node_port(pool: &mut Allocator, given: Option<u32>) -> Result<u32, String> {
     let allocated = match given {
         Some(given) => pool.take(given).map(|()| given),
         None => pool.next(rand::random()),

@@ -39,7 +39,7 @@ impl Snapshot {
 
     /// Stores the changes. Returns false if the bitmap has changed since it was read.
     pub async fn update(&self, api: &dyn WriteContext, added: &[u32], removed: &[u32]) -> Result<bool, ApiError> {
-        let changed = self.bitmap.with(added.iter().copied(), removed);
+        let changed = self.bitmap.with_changes(added.iter().copied(), removed);
         if changed == self.bitmap {
             return Ok(true);
         }
@@ -49,7 +49,7 @@ impl Snapshot {
 }
 
 /// Returns the error for a bitmap update that has conflicted [`MAX_ATTEMPTS`] times.
-pub fn contended() -> ApiError {
+pub fn contention_error() -> ApiError {
     ApiError::timeout("other API servers keep changing the node port allocations", 1)
 }
 
@@ -72,12 +72,12 @@ async fn try_release(api: &dyn WriteContext, ports: &[u32]) -> Result<(), ApiErr
             return Ok(());
         }
     }
-    Err(contended())
+    Err(contention_error())
 }
 
 /// Adds missing ports to the bitmap and releases leaked ones, until the future is dropped.
 pub async fn repair(api: &dyn WriteContext) {
-    let mut leaks = Leaks::default();
+    let mut leaks = LeakedPorts::default();
     loop {
         if let Err(error) = Box::pin(repair_once(api, &mut leaks)).await {
             tracing::warn!(%error, "failed to repair the node port allocations of Services");
@@ -86,20 +86,20 @@ pub async fn repair(api: &dyn WriteContext) {
     }
 }
 
-async fn repair_once(api: &dyn WriteContext, leaks: &mut Leaks) -> Result<(), ApiError> {
+async fn repair_once(api: &dyn WriteContext, leaks: &mut LeakedPorts) -> Result<(), ApiError> {
     let Some(snapshot) = Snapshot::read(api).await? else { return Ok(()) };
     let used = used_ports(api, &["odePort".to_owned()]).await?;
-    let leaked = leaks.observe(snapshot.bitmap.ports(), &used);
+    let leaked = leaks.ports_to_release(snapshot.bitmap.ports(), &used);
     snapshot.update(api, &Vec::from_iter(used), &leaked).await.map(drop)
 }
 
 /// For each allocated port without a Service, the number of repairs in a row that have seen it so.
 #[derive(Default)]
-struct Leaks(BTreeMap<u32, u8>);
+struct LeakedPorts(BTreeMap<u32, u8>);
 
-impl Leaks {
+impl LeakedPorts {
     /// Returns the ports to release, and restarts their count.
-    fn observe(&mut self, allocated: &BTreeSet<u32>, used: &BTreeSet<u32>) -> Vec<u32> {
+    fn ports_to_release(&mut self, allocated: &BTreeSet<u32>, used: &BTreeSet<u32>) -> Vec<u32> {
         let counts = allocated.difference(used).map(|port| (*port, self.0.get(port).map_or(1, |count| count + 1)));
         let (leaked, suspected): (BTreeMap<_, _>, _) = counts.partition(|(_, count)| *count >= REPAIRS_BEFORE_RELEASE);
         self.0 = suspected;
@@ -109,7 +109,7 @@ impl Leaks {
 
 /// Returns the current ports of the Services whose JSON contains one of `texts`. Other Services are not decoded.
 async fn used_ports(api: &dyn WriteContext, texts: &[String]) -> Result<BTreeSet<u32>, ApiError> {
-    api.caches().fresh().await?;
+    api.caches().wait_until_fresh().await?;
     let cache = api.cached("services/specs");
     let services = cache.read_checked(|_| true, || cache.all())?;
     let candidates = services.into_iter().filter(|entry| texts.iter().any(|text| entry.body_contains(text)));
@@ -130,8 +130,8 @@ mod tests {
 
     #[test]
     fn a_port_is_released_after_four_repairs_in_a_row_without_a_service() {
-        let mut leaks = Leaks::default();
-        let released = [0, 2, 0, 0, 0, 0].map(|used| leaks.observe(&[1, 2, 3].into(), &[3, used].into()));
+        let mut leaks = LeakedPorts::default();
+        let released = [0, 2, 0, 0, 0, 0].map(|used| leaks.ports_to_release(&[1, 2, 3].into(), &[3, used].into()));
         assert_eq!(released, [vec![], vec![], vec![], vec![1], vec![], vec![2]]);
     }
 }

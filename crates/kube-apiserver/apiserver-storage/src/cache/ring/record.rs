@@ -5,7 +5,7 @@ use std::sync::Arc;
 use apiserver_model::catalog::Kind;
 use apiserver_model::object::{self, EventType};
 
-use super::summary::{Evicted, ValueHash};
+use super::summary::{EvictedSummary, ValueHash};
 use crate::cache::Event;
 use crate::cache::slot::Slot;
 
@@ -29,7 +29,7 @@ pub(in crate::cache) struct PackedEvent {
 
 impl Record {
     pub fn new_packed(event: Arc<Event>, object: Slot, previous: Option<Slot>) -> Self {
-        let (event_type, revision, weight) = (event.event_type, event.revision, event.weight());
+        let (event_type, revision, weight) = (event.event_type, event.revision, event.retained_bytes());
         let is_large = object.is_large() || previous.as_ref().is_some_and(Slot::is_large);
         let values = is_large.then(|| ValueHash::of_event(&event).collect());
         Self::Packed(Arc::new(PackedEvent { event_type, revision, weight, object, previous, values }), Some(event))
@@ -47,12 +47,12 @@ impl Record {
 
     /// Adds the event to the summary of evicted events, or starts one at `floor`. Returns `None` if it would have to be
     /// decoded for that.
-    pub(super) fn add_to(&self, evicted: Option<Evicted>, floor: u64) -> Option<Evicted> {
+    pub(super) fn add_to_evicted_summary(&self, evicted: Option<EvictedSummary>, floor: u64) -> Option<EvictedSummary> {
         let values = match self {
             Self::Plain(event) => &Vec::from_iter(ValueHash::of_event(event)),
             Self::Packed(packed, _) => packed.values.as_deref()?,
         };
-        let mut evicted = evicted.unwrap_or_else(|| Evicted::new(floor));
+        let mut evicted = evicted.unwrap_or_else(|| EvictedSummary::new(floor));
         evicted.record_values(self.revision(), values.iter().copied());
         Some(evicted)
     }
@@ -78,9 +78,9 @@ impl Record {
         }
     }
 
-    pub fn weight(&self) -> usize {
+    pub fn uncompressed_bytes(&self) -> usize {
         match self {
-            Self::Plain(event) => event.weight(),
+            Self::Plain(event) => event.retained_bytes(),
             Self::Packed(packed, _) => packed.weight,
         }
     }
@@ -102,7 +102,7 @@ impl Record {
             return Arc::new(Event::deleted(entry, packed.revision));
         }
         let previous = packed.previous.as_ref().map(|slot| slot.entry(kind));
-        let frame = object::reframe(packed.event_type, &entry.body);
+        let frame = object::frame_from_served(packed.event_type, &entry.body);
         Arc::new(Event::new(packed.event_type, entry, previous, packed.revision, frame))
     }
 }

@@ -61,13 +61,13 @@ impl Bloom {
 
 /// The revision of the last evicted event for each hash bucket. With it, a filtered watch can resume from a revision
 /// older than the ring, if none of the evicted events concerned it.
-pub struct Evicted {
+pub struct EvictedSummary {
     /// Every evicted event after this revision is recorded.
     pub since: u64,
     revisions: Box<[u64]>,
 }
 
-impl Evicted {
+impl EvictedSummary {
     pub fn new(since: u64) -> Self {
         Self { since, revisions: vec![0; BUCKETS].into() }
     }

@@ -122,7 +122,7 @@ mod tests {
             let [own, other] = [1, 2].map(|byte| make(&[byte; 32]).expect("a key"));
             let sealed = own.encrypt("/k", br#"{"a":1}"#).expect("sealed");
             assert_eq!(own.decrypt("/k", &sealed).as_deref(), Ok(&br#"{"a":1}"#[..]));
-            let message = protobuf::wrap("v1", "Secret", &[]);
+            let message = protobuf::wrap_in_envelope("v1", "Secret", &[]);
             assert_eq!(own.decrypt("/k", &own.encrypt("/k", &message).expect("sealed")), Ok(message));
             assert_ne!(sealed, own.encrypt("/k", br#"{"a":1}"#).expect("sealed"));
             assert!(

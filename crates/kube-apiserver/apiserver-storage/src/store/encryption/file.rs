@@ -93,7 +93,7 @@ fn parse(text: &str, builtin: &[(String, String)]) -> anyhow::Result<Vec<Rule>> 
     ensure!(!file.resources.is_empty(), "resources: at least one is required");
     let mut rules = Vec::new();
     for (nth, given) in file.resources.into_iter().enumerate() {
-        let next = rule(given, builtin).and_then(|next| check_not_shadowed(next, &rules));
+        let next = parse_rule(given, builtin).and_then(|next| check_not_shadowed(next, &rules));
         rules.push(next.with_context(|| format!("resources[{nth}]"))?);
     }
     Ok(rules)
@@ -118,7 +118,7 @@ fn check_not_shadowed(next: Rule, earlier: &[Rule]) -> anyhow::Result<Rule> {
     Ok(next)
 }
 
-fn rule(given: Resources, builtin: &[(String, String)]) -> anyhow::Result<Rule> {
+fn parse_rule(given: Resources, builtin: &[(String, String)]) -> anyhow::Result<Rule> {
     ensure!(!given.resources.is_empty() && !given.providers.is_empty(), "resources and providers are required");
     let resources = given.resources.iter().map(|name| resource(name, builtin)).collect::<anyhow::Result<_>>()?;
     let mut providers = Vec::new();
@@ -128,7 +128,7 @@ fn rule(given: Resources, builtin: &[(String, String)]) -> anyhow::Result<Rule> 
             ProviderConfig::Aesgcm(keys) => local_providers("aesgcm", keys, Cipher::gcm),
             ProviderConfig::Aescbc(keys) => local_providers("aescbc", keys, Cipher::cbc),
             ProviderConfig::Secretbox(keys) => local_providers("secretbox", keys, Cipher::secretbox),
-            ProviderConfig::Kms(plugin) => kms(&plugin).map(|one| vec![one]),
+            ProviderConfig::Kms(plugin) => kms_provider(&plugin).map(|one| vec![one]),
         };
         providers.extend(made.with_context(|| format!("providers[{nth}]"))?);
     }
@@ -165,7 +165,7 @@ fn local_providers(
     given.keys.into_iter().map(one).collect()
 }
 
-fn kms(plugin: &Plugin) -> anyhow::Result<(String, Provider)> {
+fn kms_provider(plugin: &Plugin) -> anyhow::Result<(String, Provider)> {
     ensure!(plugin.api_version == "v2", "kms: apiVersion must be v2");
     ensure!(!plugin.name.is_empty() && !plugin.name.contains(':'), "kms: a name without a colon is required");
     let socket = plugin.endpoint.strip_prefix("unix://").context("kms: the endpoint must begin with unix://")?;

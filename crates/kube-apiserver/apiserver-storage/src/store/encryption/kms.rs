@@ -88,7 +88,7 @@ impl Envelope {
     fn decrypt(&self, store_key: &str, seed: &Seed) -> Result<Vec<u8>, String> {
         match self.data.split_at_checked(SEED_BYTES) {
             Some((info, sealed)) if self.source_type == SOURCE_TYPE_SEED => {
-                derive(seed, info)?.decrypt(store_key, sealed)
+                derive_cipher(seed, info)?.decrypt(store_key, sealed)
             }
             _ => Cipher::gcm(seed)?.decrypt(store_key, &self.data),
         }
@@ -159,7 +159,7 @@ impl Kms {
             None => self.poll_if_due().await?,
         };
         let info = random(SEED_BYTES)?;
-        let sealed = derive(&seed, &info)?.encrypt(store_key, plain)?;
+        let sealed = derive_cipher(&seed, &info)?.encrypt(store_key, plain)?;
         Ok(Envelope { data: [info, sealed].concat(), key_id, source, annotations, source_type: SOURCE_TYPE_SEED }
             .encode_to_vec())
     }
@@ -167,7 +167,7 @@ impl Kms {
     /// Decrypts a value. Also returns whether the plugin's key has been rotated since it was encrypted.
     pub async fn decrypt(&self, store_key: &str, value: &[u8]) -> Result<(Vec<u8>, bool), String> {
         let envelope = Envelope::decode(value).map_err(|error| error.to_string())?;
-        let plain = envelope.decrypt(store_key, &self.unwrap(&envelope).await?)?;
+        let plain = envelope.decrypt(store_key, &self.decrypt_seed(&envelope).await?)?;
         Ok((plain, self.current.lock().as_ref().is_none_or(|(wrapped, ..)| wrapped.key_id != envelope.key_id)))
     }
 
@@ -175,7 +175,7 @@ impl Kms {
     pub async fn can_decrypt(&self, store_key: &str, value: &[u8]) -> Result<bool, String> {
         let Ok(envelope) = Envelope::decode(value) else { return Ok(false) };
         self.check_round_trip().await?;
-        match self.unwrap(&envelope).await {
+        match self.decrypt_seed(&envelope).await {
             Ok(seed) => Ok(envelope.decrypt(store_key, &seed).map(Zeroizing::new).is_ok()),
             Err(failure) if failure.is_transient => Err(failure.message),
             // Plugins use the same error code for a lost key and for an outage of their key service.
@@ -193,7 +193,7 @@ impl Kms {
         if plain.plaintext == probe { Ok(()) } else { Err("the KMS plugin decrypts to the wrong value".to_owned()) }
     }
 
-    async fn unwrap(&self, of: &Envelope) -> Result<Seed, CallFailure> {
+    async fn decrypt_seed(&self, of: &Envelope) -> Result<Seed, CallFailure> {
         if let Some(known) = self.seeds.lock().get(&of.source) {
             return Ok(known.clone());
         }
@@ -297,7 +297,7 @@ fn uid() -> String {
     uuid::Uuid::new_v4().to_string()
 }
 
-fn derive(seed: &[u8], info: &[u8]) -> Result<Cipher, String> {
+fn derive_cipher(seed: &[u8], info: &[u8]) -> Result<Cipher, String> {
     let mut key = Zeroizing::new([0; SEED_BYTES]);
     let expanded =
         Prk::new_less_safe(HKDF_SHA256, seed).expand(&[info], HKDF_SHA256).and_then(|made| made.fill(&mut *key));

@@ -14,13 +14,13 @@ use std::sync::Arc;
 
 use apiserver_model::catalog::Catalog;
 use apiserver_model::config_file::{Configuration, Reloadable};
-use apiserver_model::metrics::Transformations;
+use apiserver_model::metrics::EncryptionMetrics;
 use daemon::metrics::Metrics;
 
 use self::cipher::Cipher;
 use self::kms::Kms;
 pub use self::offline::SecretVerifier;
-use super::{Config, Error, Stored};
+use super::{Config, Error, StoredValue};
 
 const ENCRYPTED_PREFIX: &[u8] = b"k8s:enc:";
 
@@ -29,7 +29,7 @@ pub(crate) struct Encryption {
     /// (group, plural) of built-in kinds, by their storage paths.
     builtin: HashMap<String, (String, String)>,
     rules: Option<Reloadable<Rules>>,
-    counts: Transformations,
+    counts: EncryptionMetrics,
 }
 
 struct Rule {
@@ -50,7 +50,7 @@ enum Provider {
 struct Rules(Vec<Rule>);
 
 impl Configuration for Rules {
-    const SUBJECT: &str = "encryption";
+    const METRIC_NAME_PART: &str = "encryption";
 
     async fn check_dependencies(&self) -> Result<(), String> {
         for plugin in Vec::from_iter(plugins(&self.0)) {
@@ -70,7 +70,7 @@ fn plugins(rules: &[Rule]) -> impl Iterator<Item = &Kms> {
 impl Encryption {
     pub fn new(config: &Config, prefix: &str, catalog: &Catalog, metrics: &Metrics) -> anyhow::Result<Self> {
         let named = catalog
-            .stored()
+            .stored_kinds()
             .map(|kind| (kind.storage_path.clone(), (kind.row.group.to_string(), kind.row.plural.to_string())));
         let builtin: HashMap<_, _> = named.collect();
         let known: Vec<_> = builtin.values().cloned().collect();
@@ -81,7 +81,7 @@ impl Encryption {
             Some(path) => Some(Reloadable::fixed(file::read(path, &known).map(Rules)?)),
             None => None,
         };
-        Ok(Self { prefix: format!("{prefix}/"), builtin, rules, counts: metrics.register(Transformations::register) })
+        Ok(Self { prefix: format!("{prefix}/"), builtin, rules, counts: metrics.register(EncryptionMetrics::register) })
     }
 
     /// Returns an error if a KMS plugin is unhealthy.
@@ -110,7 +110,7 @@ impl Encryption {
     }
 
     /// Returns false if [`Encryption::decrypt`] would certainly leave the value unchanged.
-    pub(crate) fn needs_decryption(&self, stored: &Stored) -> bool {
+    pub(crate) fn needs_decryption(&self, stored: &StoredValue) -> bool {
         let is_ruled = |rules: &Reloadable<Rules>| !self.providers(&rules.get().0, &stored.key).is_empty();
         stored.value.starts_with(ENCRYPTED_PREFIX) || self.rules.as_ref().is_some_and(is_ruled)
     }
@@ -130,7 +130,7 @@ impl Encryption {
     }
 
     /// After [`Self::decrypt`] has failed, checks that no KMS outage is the reason. Returns the outage as an error.
-    pub(crate) async fn confirm_undecryptable(&self, stored: &Stored) -> Result<(), String> {
+    pub(crate) async fn confirm_undecryptable(&self, stored: &StoredValue) -> Result<(), String> {
         let rules = self.rules.as_ref().map(Reloadable::get).unwrap_or_default();
         for (prefix, provider) in self.providers(&rules.0, &stored.key) {
             if let (Provider::Kms(kms), Some(sealed)) = (provider, stored.value.strip_prefix(prefix.as_bytes()))
@@ -142,7 +142,7 @@ impl Encryption {
         Ok(())
     }
 
-    pub async fn decrypt(&self, stored: &mut Stored) -> Result<(), Error> {
+    pub async fn decrypt(&self, stored: &mut StoredValue) -> Result<(), Error> {
         let rules = self.rules.as_ref().map(Reloadable::get).unwrap_or_default();
         let mut why = None;
         for (nth, (prefix, provider)) in self.providers(&rules.0, &stored.key).into_iter().enumerate() {
@@ -183,7 +183,7 @@ mod tests {
             resources: vec![("a.io".to_owned(), plural.to_owned())],
             providers: vec![(prefix.to_owned(), Provider::Identity)],
         });
-        let counts = Metrics::default().register(Transformations::register);
+        let counts = Metrics::default().register(EncryptionMetrics::register);
         let encryption = Encryption { prefix: "/".to_owned(), builtin: HashMap::new(), rules: None, counts };
         let found = encryption.providers(&rules, "/a.io/things/x");
         assert_eq!(Vec::from_iter(found.iter().map(|(prefix, _)| prefix.as_str())), ["first", "second"]);

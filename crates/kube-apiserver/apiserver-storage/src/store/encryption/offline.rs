@@ -3,11 +3,11 @@
 use std::collections::HashMap;
 
 use apiserver_model::config_file::Reloadable;
-use apiserver_model::metrics::Transformations;
+use apiserver_model::metrics::EncryptionMetrics;
 use daemon::metrics::Metrics;
 use zeroize::Zeroize as _;
 
-use super::{Encryption, Error, Rules, Stored, file};
+use super::{Encryption, Error, Rules, StoredValue, file};
 
 /// Checks that an API server with a given EncryptionConfiguration could read stored Secrets.
 pub struct SecretVerifier(Encryption);
@@ -22,7 +22,7 @@ impl SecretVerifier {
             prefix: format!("{prefix}/"),
             builtin: HashMap::from([("secrets".to_owned(), (String::new(), "secrets".to_owned()))]),
             rules: Some(Reloadable::fixed(Rules(file::parse_without_catalog(configuration)?))),
-            counts: Metrics::default().register(Transformations::register),
+            counts: Metrics::default().register(EncryptionMetrics::register),
         }))
     }
 
@@ -31,7 +31,7 @@ impl SecretVerifier {
     /// # Errors
     /// Fails if no provider can read the value.
     pub async fn verify(&self, key: String, value: Vec<u8>) -> Result<(), Error> {
-        let mut stored = Stored { key, value, revision: 0, is_stale: false };
+        let mut stored = StoredValue { key, value, revision: 0, is_stale: false };
         if self.0.needs_decryption(&stored) {
             self.0.decrypt(&mut stored).await?;
         }

@@ -5,8 +5,8 @@ use serde_json::{Error, Value};
 
 use crate::decode::from_value;
 
-/// Copies [`crate::ChangedParts::PodAdditions`] from `tree`. Returns false if the whole spec has to be converted again.
-pub(super) fn decode(spec: &mut PodSpec, tree: &Value) -> Result<bool, Error> {
+/// Copies [`crate::Changed::PodAdditions`] from `tree`. Returns false if the whole spec has to be converted again.
+pub(super) fn decode_admission_additions(spec: &mut PodSpec, tree: &Value) -> Result<bool, Error> {
     // A second conversion may reformat summed pod-level quantities, and gives unnamed pull secrets an empty name.
     if spec.resources.is_some() || items(&tree["imagePullSecrets"]).any(|secret| !secret["name"].is_string()) {
         return Ok(false);

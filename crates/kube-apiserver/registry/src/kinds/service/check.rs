@@ -5,7 +5,7 @@ use std::net::IpAddr;
 
 use k8s_openapi::api::core::v1::{Service, ServicePort, ServiceSpec};
 
-use super::families::{ip_families, of as family_of};
+use super::families::{family_of, ip_families};
 use super::{
     OLD_HINTS, TOPOLOGY_MODE, externally_accessible, ips, is_headless, needs_cluster_ip, needs_health_check_port,
 };
@@ -21,24 +21,24 @@ const MAX_AFFINITY_SECONDS: i32 = 24 * 60 * 60;
 pub(super) fn validate(object: &Service, errs: &mut ErrorList) {
     let empty = ServiceSpec::default();
     let (s, at) = (object.spec.as_ref().unwrap_or(&empty), spec());
-    by_type(s, &at, errs);
-    ports(s, &at.child("ports"), errs);
+    validate_by_type(s, &at, errs);
+    validate_ports(s, &at.child("ports"), errs);
     selector::labels(&s.selector, &at.child("selector"), errs);
-    affinity(s, &at, errs);
+    validate_session_affinity(s, &at, errs);
     one_of(text(&s.type_), &TYPES, &at.child("type"), errs);
     for (path, ip) in items(&s.external_ips, &at.child("externalIPs")) {
         match names::ip(ip) {
-            messages if messages.is_empty() => crate::kinds::endpoints::routable(ip, &path, errs),
+            messages if messages.is_empty() => crate::kinds::endpoints::validate_routable_ip(ip, &path, errs),
             messages => push_invalid(messages, ip, &path, errs),
         }
     }
-    traffic(s, &at, errs);
+    validate_traffic_policies(s, &at, errs);
     if needs_cluster_ip(s) {
-        cluster_ips(s, &at, errs);
+        validate_cluster_ips(s, &at, errs);
     }
     load_balancer::spec_fields(s, errs);
     if let Some(all) = &object.metadata.annotations {
-        load_balancer::annotated_ranges(all, s, errs);
+        load_balancer::source_ranges_annotation(all, s, errs);
         if let Some(mode) = all.get(TOPOLOGY_MODE).filter(|mode| all.get(OLD_HINTS).is_some_and(|old| old != *mode)) {
             let detail = format!("must match annotations[{OLD_HINTS}] when both are specified");
             errs.push(Error::invalid(&Path::new("metadata.annotations").key(TOPOLOGY_MODE), mode.as_str(), &detail));
@@ -46,7 +46,7 @@ pub(super) fn validate(object: &Service, errs: &mut ErrorList) {
     }
 }
 
-fn by_type(s: &ServiceSpec, at: &Path, errs: &mut ErrorList) {
+fn validate_by_type(s: &ServiceSpec, at: &Path, errs: &mut ErrorList) {
     let kind = text(&s.type_);
     let has_ports = s.ports.as_ref().is_some_and(|p| !p.is_empty());
     if !has_ports && !is_headless(s) && kind != "ExternalName" {
@@ -72,7 +72,7 @@ fn by_type(s: &ServiceSpec, at: &Path, errs: &mut ErrorList) {
     }
 }
 
-fn ports(s: &ServiceSpec, path: &Path, errs: &mut ErrorList) {
+fn validate_ports(s: &ServiceSpec, path: &Path, errs: &mut ErrorList) {
     let many = s.ports.as_ref().is_some_and(|p| p.len() > 1);
     let (mut seen, mut taken, mut on_nodes) = (BTreeSet::new(), BTreeSet::new(), BTreeSet::new());
     for (path, p) in items(&s.ports, path) {
@@ -91,9 +91,9 @@ fn ports(s: &ServiceSpec, path: &Path, errs: &mut ErrorList) {
             let key = format!(
                 r#"{{"Name":"","Protocol":{protocol},"AppProtocol":null,"Port":{port},"TargetPort":0,"NodePort":0}}"#
             );
-            errs.push(Error::duplicate_shown(&path, &key));
+            errs.push(Error::duplicate_json(&path, &key));
         }
-        node_port(s, p, &mut on_nodes, &path.child("nodePort"), errs);
+        validate_node_port(s, p, &mut on_nodes, &path.child("nodePort"), errs);
     }
 }
 
@@ -110,7 +110,7 @@ fn port_name<'a>(name: &'a str, needed: bool, seen: &mut BTreeSet<&'a str>, path
     }
 }
 
-fn node_port<'a>(
+fn validate_node_port<'a>(
     s: &ServiceSpec,
     p: &'a ServicePort,
     seen: &mut BTreeSet<(&'a str, i32)>,
@@ -130,7 +130,7 @@ fn node_port<'a>(
     }
 }
 
-fn affinity(s: &ServiceSpec, at: &Path, errs: &mut ErrorList) {
+fn validate_session_affinity(s: &ServiceSpec, at: &Path, errs: &mut ErrorList) {
     let mode = text(&s.session_affinity);
     one_of(mode, &["ClientIP", "None"], &at.child("sessionAffinity"), errs);
     let path = at.child("sessionAffinityConfig");
@@ -151,7 +151,7 @@ fn affinity(s: &ServiceSpec, at: &Path, errs: &mut ErrorList) {
     }
 }
 
-fn traffic(s: &ServiceSpec, at: &Path, errs: &mut ErrorList) {
+fn validate_traffic_policies(s: &ServiceSpec, at: &Path, errs: &mut ErrorList) {
     let external = text(&s.external_traffic_policy);
     let path = at.child("externalTrafficPolicy");
     if !externally_accessible(s) {
@@ -173,7 +173,7 @@ fn traffic(s: &ServiceSpec, at: &Path, errs: &mut ErrorList) {
     absent_or_one_of(&s.traffic_distribution, &distributions, &at.child("trafficDistribution"), errs);
 }
 
-pub(super) fn cluster_ips(s: &ServiceSpec, at: &Path, errs: &mut ErrorList) {
+pub(super) fn validate_cluster_ips(s: &ServiceSpec, at: &Path, errs: &mut ErrorList) {
     let (path, list) = (at.child("clusterIPs"), ips(s));
     let invalid = |why: &str| Error::invalid(&path, to_json(&s.cluster_ips), why);
     match (text(&s.cluster_ip), list.first()) {
@@ -181,7 +181,7 @@ pub(super) fn cluster_ips(s: &ServiceSpec, at: &Path, errs: &mut ErrorList) {
         (ip, Some(first)) if ip != first => errs.push(invalid("first value must match `clusterIP`")),
         _ => {}
     }
-    families(s, at, errs);
+    validate_families(s, at, errs);
     let mut addresses: Vec<IpAddr> = Vec::new();
     for (i, value) in list.iter().enumerate() {
         if i > 0 || value != "None" {
@@ -199,11 +199,11 @@ pub(super) fn cluster_ips(s: &ServiceSpec, at: &Path, errs: &mut ErrorList) {
         if list.len() > 1 && addresses.iter().all(|address| address.is_ipv4() == addresses[0].is_ipv4()) {
             errs.push(invalid("may specify no more than one IP for each IP family"));
         }
-        addresses_match_families(s, &addresses, &path, errs);
+        validate_addresses_match_families(s, &addresses, &path, errs);
     }
 }
 
-fn addresses_match_families(s: &ServiceSpec, addresses: &[IpAddr], path: &Path, errs: &mut ErrorList) {
+fn validate_addresses_match_families(s: &ServiceSpec, addresses: &[IpAddr], path: &Path, errs: &mut ErrorList) {
     for (i, (address, family)) in addresses.iter().zip(ip_families(s)).enumerate() {
         if FAMILIES.contains(&family.as_str()) && family_of(*address) != family {
             let why = format!("expected an {family} value as indicated by `ipFamilies[{i}]`");
@@ -212,7 +212,7 @@ fn addresses_match_families(s: &ServiceSpec, addresses: &[IpAddr], path: &Path, 
     }
 }
 
-fn families(s: &ServiceSpec, at: &Path, errs: &mut ErrorList) {
+fn validate_families(s: &ServiceSpec, at: &Path, errs: &mut ErrorList) {
     let mut seen = BTreeSet::new();
     for (path, family) in items(&s.ip_families, &at.child("ipFamilies")) {
         supported(family, &FAMILIES, &path, errs);
@@ -225,7 +225,7 @@ fn families(s: &ServiceSpec, at: &Path, errs: &mut ErrorList) {
 }
 
 /// The primary ClusterIP is immutable, except when the type changes. A secondary one may be added or removed.
-pub(super) fn immutable_ips(new: &ServiceSpec, old: &ServiceSpec, errs: &mut ErrorList) {
+pub(super) fn validate_immutable_ips(new: &ServiceSpec, old: &ServiceSpec, errs: &mut ErrorList) {
     const SET_ONCE: &str = "may not change once set";
     if !needs_cluster_ip(new) || !needs_cluster_ip(old) {
         return;

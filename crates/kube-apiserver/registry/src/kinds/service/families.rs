@@ -15,29 +15,29 @@ const PREFER: &str = "PreferDualStack";
 const REQUIRE: &str = "RequireDualStack";
 
 /// Returns the family of an address, as `ipFamilies` names it.
-pub fn of(address: IpAddr) -> &'static str {
+pub fn family_of(address: IpAddr) -> &'static str {
     if address.is_ipv4() { IPV4 } else { IPV6 }
 }
 
 /// Fills in `ipFamilyPolicy` and `ipFamilies`, and removes the secondary ClusterIP from a Service that drops that
 /// family. `served` are the cluster's families, the primary one first.
-pub fn settle(new: &mut ServiceSpec, old: Option<&ServiceSpec>, served: &[&str]) -> Result<(), ErrorList> {
+pub fn assign_ip_families(new: &mut ServiceSpec, old: Option<&ServiceSpec>, served: &[&str]) -> Result<(), ErrorList> {
     // Adding or removing a family in the cluster does not change existing Services.
     if !needs_cluster_ip(new) || old.is_some_and(|old| is_unchanged(new, old)) {
         return Ok(());
     }
     let default = if is_headless_without_selector(new) { REQUIRE } else { SINGLE };
     new.ip_family_policy.get_or_insert_with(|| default.to_owned());
-    collect_errors(|errs| check::cluster_ips(new, &spec(), errs))?;
+    collect_errors(|errs| check::validate_cluster_ips(new, &spec(), errs))?;
     collect_errors(|errs| {
-        old.iter().for_each(|old| release(new, old, errs));
+        old.iter().for_each(|old| drop_secondary_family(new, old, errs));
         check_policy(new, errs);
         derive_from_cluster_ips(new, served, errs);
     })?;
     if !is_headless_without_selector(new) {
-        collect_errors(|errs| check_served(new, served, errs))?;
+        collect_errors(|errs| check_families_supported(new, served, errs))?;
     }
-    let wants_both = !is_single(new) && (served.len() > 1 || is_headless_without_selector(new));
+    let wants_both = !is_single_stack(new) && (served.len() > 1 || is_headless_without_selector(new));
     let families = new.ip_families.get_or_insert_default();
     if families.is_empty() {
         families.extend(served.first().map(|first| (*first).to_owned()));
@@ -58,7 +58,7 @@ pub(super) fn ip_families(s: &ServiceSpec) -> &[String] {
     s.ip_families.as_deref().unwrap_or_default()
 }
 
-fn is_single(s: &ServiceSpec) -> bool {
+fn is_single_stack(s: &ServiceSpec) -> bool {
     text(&s.ip_family_policy) == SINGLE
 }
 
@@ -81,8 +81,8 @@ fn reject_policy(s: &ServiceSpec, why: &str, errs: &mut ErrorList) {
 }
 
 /// The secondary family is removed when the policy changes to SingleStack, and cannot be removed otherwise.
-fn release(new: &mut ServiceSpec, old: &ServiceSpec, errs: &mut ErrorList) {
-    if is_single(new) {
+fn drop_secondary_family(new: &mut ServiceSpec, old: &ServiceSpec, errs: &mut ErrorList) {
+    if is_single_stack(new) {
         for (now, was) in [(&mut new.cluster_ips, ips(old)), (&mut new.ip_families, ip_families(old))] {
             now.iter_mut().filter(|now| **now == was).for_each(|now| now.truncate(1));
         }
@@ -97,14 +97,14 @@ fn release(new: &mut ServiceSpec, old: &ServiceSpec, errs: &mut ErrorList) {
 
 fn check_policy(s: &ServiceSpec, errs: &mut ErrorList) {
     for (list, what) in [(ips(s), "cluster IPs"), (ip_families(s), "IP families")] {
-        if is_single(s) && list.len() > 1 {
+        if is_single_stack(s) && list.len() > 1 {
             reject_policy(s, &format!("must be '{REQUIRE}' or '{PREFER}' when multiple {what} are specified"), errs);
         }
     }
 }
 
 fn derive_from_cluster_ips(s: &mut ServiceSpec, served: &[&str], errs: &mut ErrorList) {
-    let families: Vec<&str> = ips(s).iter().map_while(|ip| ip.parse().ok()).map(of).collect();
+    let families: Vec<&str> = ips(s).iter().map_while(|ip| ip.parse().ok()).map(family_of).collect();
     for (at, family) in families.into_iter().enumerate().skip(ip_families(s).len()) {
         if served.contains(&family) {
             s.ip_families.get_or_insert_default().push(family.to_owned());
@@ -115,7 +115,7 @@ fn derive_from_cluster_ips(s: &mut ServiceSpec, served: &[&str], errs: &mut Erro
     }
 }
 
-fn check_served(s: &ServiceSpec, served: &[&str], errs: &mut ErrorList) {
+fn check_families_supported(s: &ServiceSpec, served: &[&str], errs: &mut ErrorList) {
     if text(&s.ip_family_policy) == REQUIRE && served.len() < 2 {
         reject_policy(s, "this cluster is not configured for dual-stack services", errs);
     }
@@ -146,7 +146,7 @@ mod tests {
     #[track_caller]
     fn check(served: &[&str], old: Option<&str>, new: &str, expected: Result<&str, &str>) {
         let mut new = spec(new);
-        match (settle(&mut new, old.map(spec).as_ref(), served), expected) {
+        match (assign_ip_families(&mut new, old.map(spec).as_ref(), served), expected) {
             (Ok(()), Ok(expected)) => assert_eq!(new, spec(expected)),
             (Err(errs), Err(words)) => assert!(errs.to_string().contains(words), "{errs}"),
             (found, _) => panic!("{found:?}"),

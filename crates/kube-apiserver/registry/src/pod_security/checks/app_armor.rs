@@ -2,15 +2,15 @@
 
 use std::collections::BTreeSet;
 
-use super::Finding;
+use super::Violation;
 use crate::defaults::pod_spec::APP_ARMOR;
-use crate::pod_security::subject::{Subject, containers, plural, quoted};
+use crate::pod_security::subject::{PodUnderCheck, containers, plural, quoted};
 
 fn is_forbidden(profile: &str) -> bool {
     !matches!(profile, "RuntimeDefault" | "Localhost")
 }
 
-pub fn check(pod: &Subject<'_>) -> Option<Finding> {
+pub fn check(pod: &PodUnderCheck<'_>) -> Option<Violation> {
     let own = pod.security().and_then(|s| s.app_armor_profile.as_ref()).map(|p| p.type_.as_str());
     let own = own.filter(|profile| is_forbidden(profile));
     let profiles =
@@ -30,5 +30,5 @@ pub fn check(pod: &Subject<'_>) -> Option<Finding> {
     let values: Vec<&str> = values.into_iter().chain(annotations.iter().map(String::as_str)).collect();
     let reason = plural("forbidden AppArmor profile", "forbidden AppArmor profiles", values.len());
     let detail = || format!("{} must not set AppArmor profile type to {}", setters.join(" and "), quoted(&values));
-    (!setters.is_empty()).then(|| Finding { reason, detail: detail() })
+    (!setters.is_empty()).then(|| Violation { reason, detail: detail() })
 }

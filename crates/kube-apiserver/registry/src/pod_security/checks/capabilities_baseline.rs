@@ -2,10 +2,10 @@
 
 use std::collections::BTreeSet;
 
-use super::Finding;
-use crate::pod_security::subject::{Subject, containers, quoted};
+use super::Violation;
+use crate::pod_security::subject::{PodUnderCheck, containers, quoted};
 
-const DEFAULT: [&str; 13] = [
+const DEFAULT_CAPABILITIES: [&str; 13] = [
     "AUDIT_WRITE",
     "CHOWN",
     "DAC_OVERRIDE",
@@ -21,15 +21,15 @@ const DEFAULT: [&str; 13] = [
     "SYS_CHROOT",
 ];
 
-pub fn check(pod: &Subject<'_>) -> Option<Finding> {
-    let (names, added) = adding(pod, |capability| !DEFAULT.contains(&capability));
+pub fn check(pod: &PodUnderCheck<'_>) -> Option<Violation> {
+    let (names, added) = adding(pod, |capability| !DEFAULT_CAPABILITIES.contains(&capability));
     let what = quoted(&added);
     let detail = || format!("{} must not include {what} in securityContext.capabilities.add", containers(&names));
-    (!names.is_empty()).then(|| Finding { reason: "non-default capabilities", detail: detail() })
+    (!names.is_empty()).then(|| Violation { reason: "non-default capabilities", detail: detail() })
 }
 
 /// Returns the containers that add a forbidden capability, and those capabilities.
-pub fn adding<'a>(pod: &Subject<'a>, is_forbidden: impl Fn(&str) -> bool) -> (Vec<&'a str>, BTreeSet<&'a str>) {
+pub fn adding<'a>(pod: &PodUnderCheck<'a>, is_forbidden: impl Fn(&str) -> bool) -> (Vec<&'a str>, BTreeSet<&'a str>) {
     let (mut names, mut added) = (Vec::new(), BTreeSet::new());
     for container in &pod.containers {
         let capabilities = container.security.and_then(|s| s.capabilities.as_ref()?.add.as_ref());

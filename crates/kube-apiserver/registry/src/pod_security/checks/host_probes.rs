@@ -4,10 +4,10 @@ use std::collections::BTreeSet;
 
 use k8s_openapi::api::core::v1::{HTTPGetAction, TCPSocketAction};
 
-use super::Finding;
-use crate::pod_security::subject::{Container, Subject, quoted, uses};
+use super::Violation;
+use crate::pod_security::subject::{Container, PodUnderCheck, describe_usage, quoted};
 
-const WHAT: &str = "probe or lifecycle host";
+const VIOLATION_REASON: &str = "probe or lifecycle host";
 
 fn hosts(container: &Container<'_>) -> BTreeSet<String> {
     let host = |http: Option<&HTTPGetAction>, tcp: Option<&TCPSocketAction>| {
@@ -20,10 +20,10 @@ fn hosts(container: &Container<'_>) -> BTreeSet<String> {
     probed.chain(hooked).flatten().filter(|host| !host.is_empty()).collect()
 }
 
-pub fn check(pod: &Subject<'_>) -> Option<Finding> {
+pub fn check(pod: &PodUnderCheck<'_>) -> Option<Violation> {
     let mut names = pod.container_names_where(|c| !hosts(c).is_empty());
     names.sort_unstable();
     let all: BTreeSet<String> = pod.containers.iter().flat_map(hosts).collect();
-    let detail = || uses(&names, WHAT, "probe or lifecycle hosts", &all, &quoted(&all));
-    (!names.is_empty()).then(|| Finding { reason: WHAT, detail: detail() })
+    let detail = || describe_usage(&names, VIOLATION_REASON, "probe or lifecycle hosts", &all, &quoted(&all));
+    (!names.is_empty()).then(|| Violation { reason: VIOLATION_REASON, detail: detail() })
 }

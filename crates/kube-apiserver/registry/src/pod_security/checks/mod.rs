@@ -19,10 +19,10 @@ mod seccomp_restricted;
 mod sysctls;
 mod windows_host_process;
 
-use super::subject::Subject;
-use super::{Finding, Level, Version};
+use super::subject::PodUnderCheck;
+use super::{Level, Version, Violation};
 
-type Rule = fn(&Subject<'_>) -> Option<Finding>;
+type Rule = fn(&PodUnderCheck<'_>) -> Option<Violation>;
 
 pub struct Check {
     /// Upstream's ID of the check.
@@ -57,17 +57,20 @@ pub static TABLE: &[Check] = &[
     baseline("hostPorts", &[(0, host_ports::check)]),
     baseline("hostProbesAndHostLifecycle", &[(34, host_probes::check)]),
     baseline("privileged", &[(0, privileged::check)]),
-    baseline("procMount", &[(0, proc_mount::check), (35, proc_mount::check_host_users)]),
-    baseline("seLinuxOptions", &[(0, se_linux::check_0), (31, se_linux::check_31)]),
-    baseline("seccompProfile_baseline", &[(0, seccomp_baseline::check_0), (19, seccomp_baseline::check_19)]),
+    baseline("procMount", &[(0, proc_mount::check), (35, proc_mount::check_unless_user_namespace)]),
+    baseline("seLinuxOptions", &[(0, se_linux::check_since_v1_0), (31, se_linux::check_since_v1_31)]),
+    baseline(
+        "seccompProfile_baseline",
+        &[(0, seccomp_baseline::check_since_v1_0), (19, seccomp_baseline::check_since_v1_19)],
+    ),
     baseline(
         "sysctls",
         &[
-            (0, sysctls::check_0),
-            (27, sysctls::check_27),
-            (29, sysctls::check_29),
-            (32, sysctls::check_32),
-            (37, sysctls::check_37),
+            (0, sysctls::check_since_v1_0),
+            (27, sysctls::check_since_v1_27),
+            (29, sysctls::check_since_v1_29),
+            (32, sysctls::check_since_v1_32),
+            (37, sysctls::check_since_v1_37),
         ],
     ),
     baseline("windowsHostProcess", &[(0, windows_host_process::check)]),
@@ -83,8 +86,8 @@ pub static TABLE: &[Check] = &[
     ),
     restricted("procMount_restricted", &["procMount"], &[(35, proc_mount::check)]),
     restricted("restrictedVolumes", &["hostPathVolumes"], &[(0, restricted_volumes::check)]),
-    restricted("runAsNonRoot", &[], &[(0, run_as_non_root::check), (35, run_as_non_root::check_host_users)]),
-    restricted("runAsUser", &[], &[(23, run_as_user::check), (35, run_as_user::check_host_users)]),
+    restricted("runAsNonRoot", &[], &[(0, run_as_non_root::check), (35, run_as_non_root::check_unless_user_namespace)]),
+    restricted("runAsUser", &[], &[(23, run_as_user::check), (35, run_as_user::check_unless_user_namespace)]),
     restricted(
         "seccompProfile_restricted",
         &["seccompProfile_baseline"],

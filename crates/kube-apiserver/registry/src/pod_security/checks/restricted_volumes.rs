@@ -4,8 +4,8 @@ use std::collections::BTreeSet;
 
 use k8s_openapi::api::core::v1::Volume;
 
-use super::Finding;
-use crate::pod_security::subject::{Subject, plural, quoted};
+use super::Violation;
+use crate::pod_security::subject::{PodUnderCheck, plural, quoted};
 
 const ALLOWED: [&str; 9] = [
     "configMap",
@@ -21,7 +21,7 @@ const ALLOWED: [&str; 9] = [
 
 /// Returns the type of a volume, or `None` if that type is allowed.
 fn restricted_kind(volume: &Volume) -> Option<&'static str> {
-    match crate::defaults::volume::sources(volume)[..] {
+    match crate::defaults::volume::source_names(volume)[..] {
         ref sources if sources.iter().any(|source| ALLOWED.contains(source)) => None,
         ["cephFS", ..] => Some("cephfs"),
         [first, ..] => Some(first),
@@ -29,7 +29,7 @@ fn restricted_kind(volume: &Volume) -> Option<&'static str> {
     }
 }
 
-pub fn check(pod: &Subject<'_>) -> Option<Finding> {
+pub fn check(pod: &PodUnderCheck<'_>) -> Option<Violation> {
     let volumes = pod.spec.volumes.iter().flatten().filter_map(|v| Some((v.name.as_str(), restricted_kind(v)?)));
     let (names, kinds): (Vec<&str>, BTreeSet<&str>) = volumes.unzip();
     let detail = || {
@@ -37,5 +37,5 @@ pub fn check(pod: &Subject<'_>) -> Option<Finding> {
         let types = plural("restricted volume type", "restricted volume types", kinds.len());
         format!("{volumes} {} {uses} {types} {}", quoted(&names), quoted(&kinds))
     };
-    (!names.is_empty()).then(|| Finding { reason: "restricted volume types", detail: detail() })
+    (!names.is_empty()).then(|| Violation { reason: "restricted volume types", detail: detail() })
 }

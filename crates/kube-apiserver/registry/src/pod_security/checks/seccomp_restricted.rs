@@ -1,22 +1,22 @@
 //! Requires a seccomp profile.
 
-use super::Finding;
-use super::seccomp_baseline::{REASON, check_19, of_container, of_pod};
-use crate::pod_security::subject::{Subject, containers};
+use super::Violation;
+use super::seccomp_baseline::{REASON, check_since_v1_19, container_profile_type, pod_profile_type};
+use crate::pod_security::subject::{PodUnderCheck, containers};
 
-pub fn check(pod: &Subject<'_>) -> Option<Finding> {
-    if let Some(off) = check_19(pod) {
+pub fn check(pod: &PodUnderCheck<'_>) -> Option<Violation> {
+    if let Some(off) = check_since_v1_19(pod) {
         return Some(off);
     }
-    let unset = pod.container_names_where(|c| of_container(c).is_none());
-    if of_pod(pod).is_some() || unset.is_empty() {
+    let unset = pod.container_names_where(|c| container_profile_type(c).is_none());
+    if pod_profile_type(pod).is_some() || unset.is_empty() {
         return None;
     }
     let must = "must set securityContext.seccompProfile.type to \"RuntimeDefault\" or \"Localhost\"";
-    Some(Finding { reason: REASON, detail: format!("pod or {} {must}", containers(&unset)) })
+    Some(Violation { reason: REASON, detail: format!("pod or {} {must}", containers(&unset)) })
 }
 
 /// Windows has no seccomp.
-pub fn check_linux(pod: &Subject<'_>) -> Option<Finding> {
+pub fn check_linux(pod: &PodUnderCheck<'_>) -> Option<Violation> {
     if pod.is_windows() { None } else { check(pod) }
 }

@@ -1,7 +1,7 @@
 //! Allows only the sysctls that affect nothing outside the pod.
 
-use super::Finding;
-use crate::pod_security::subject::Subject;
+use super::Violation;
+use crate::pod_security::subject::PodUnderCheck;
 
 /// In the order in which they were added to the safe set.
 const SAFE: [&str; 14] = [
@@ -21,28 +21,28 @@ const SAFE: [&str; 14] = [
     "net.ipv4.tcp_notsent_lowat",
 ];
 
-pub fn check_0(pod: &Subject<'_>) -> Option<Finding> {
+pub fn check_since_v1_0(pod: &PodUnderCheck<'_>) -> Option<Violation> {
     check(pod, &SAFE[..5])
 }
 
-pub fn check_27(pod: &Subject<'_>) -> Option<Finding> {
+pub fn check_since_v1_27(pod: &PodUnderCheck<'_>) -> Option<Violation> {
     check(pod, &SAFE[..6])
 }
 
-pub fn check_29(pod: &Subject<'_>) -> Option<Finding> {
+pub fn check_since_v1_29(pod: &PodUnderCheck<'_>) -> Option<Violation> {
     check(pod, &SAFE[..10])
 }
 
-pub fn check_32(pod: &Subject<'_>) -> Option<Finding> {
+pub fn check_since_v1_32(pod: &PodUnderCheck<'_>) -> Option<Violation> {
     check(pod, &SAFE[..12])
 }
 
-pub fn check_37(pod: &Subject<'_>) -> Option<Finding> {
+pub fn check_since_v1_37(pod: &PodUnderCheck<'_>) -> Option<Violation> {
     check(pod, &SAFE)
 }
 
-fn check(pod: &Subject<'_>, safe: &[&str]) -> Option<Finding> {
+fn check(pod: &PodUnderCheck<'_>, safe: &[&str]) -> Option<Violation> {
     let all = pod.security().into_iter().flat_map(|s| s.sysctls.iter().flatten()).map(|s| s.name.as_str());
     let forbidden: Vec<&str> = all.filter(|name| !safe.contains(name)).collect();
-    (!forbidden.is_empty()).then(|| Finding { reason: "forbidden sysctls", detail: forbidden.join(", ") })
+    (!forbidden.is_empty()).then(|| Violation { reason: "forbidden sysctls", detail: forbidden.join(", ") })
 }

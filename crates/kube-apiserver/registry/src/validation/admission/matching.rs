@@ -7,7 +7,7 @@ use crate::defaults::fill;
 use crate::validation::{Error, ErrorList, Path, items, selector, supported};
 
 /// The operations of a mutating policy. A deletion has no object to mutate, so `*` means only the others.
-const MUTABLE: &[&str] = &["*", "CONNECT", "CREATE", "UPDATE"];
+const MUTATING_OPERATIONS: &[&str] = &["*", "CONNECT", "CREATE", "UPDATE"];
 
 pub fn default(matching: &mut MatchResources) {
     fill(&mut matching.match_policy, "Equivalent".to_owned());
@@ -31,7 +31,7 @@ pub fn check(matching: &MatchResources, path: &Path, errs: &mut ErrorList) {
     for (rules, field) in
         [(&matching.resource_rules, "resourceRules"), (&matching.exclude_resource_rules, "excludeResourceRules")]
     {
-        items(rules, &path.child(field)).for_each(|(path, rule)| rules::rule(rule, &path, errs));
+        items(rules, &path.child(field)).for_each(|(path, rule)| rules::validate_rule(rule, &path, errs));
     }
 }
 
@@ -39,9 +39,9 @@ pub fn check(matching: &MatchResources, path: &Path, errs: &mut ErrorList) {
 pub(crate) fn check_mutable(matching: &MatchResources, path: &Path, errs: &mut ErrorList) {
     check(matching, path, errs);
     let operations = matching.resource_rules.iter().flatten().flat_map(|rule| rule.operations.iter().flatten());
-    for operation in operations.filter(|operation| !MUTABLE.contains(&operation.as_str())) {
+    for operation in operations.filter(|operation| !MUTATING_OPERATIONS.contains(&operation.as_str())) {
         let path = path.child("resourceRules").child("operations");
-        errs.push(Error::not_supported(&path, operation.as_str(), MUTABLE));
+        errs.push(Error::not_supported(&path, operation.as_str(), MUTATING_OPERATIONS));
     }
 }
 

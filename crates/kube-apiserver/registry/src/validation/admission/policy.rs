@@ -35,7 +35,7 @@ const RESERVED: &[&str] = &[
     "while",
 ];
 
-pub fn param_kind(kind: &ParamKind, path: &Path, errs: &mut ErrorList) {
+pub fn validate_param_kind(kind: &ParamKind, path: &Path, errs: &mut ErrorList) {
     let (version, at) = (text(&kind.api_version), path.child("apiVersion"));
     let (group, number) = version.split_once('/').unwrap_or(("", version));
     if version.is_empty() {
@@ -57,7 +57,7 @@ pub fn param_kind(kind: &ParamKind, path: &Path, errs: &mut ErrorList) {
     kind_name(kind, &at, errs);
 }
 
-pub fn param_ref(given: &ParamRef, path: &Path, errs: &mut ErrorList) {
+pub fn validate_param_ref(given: &ParamRef, path: &Path, errs: &mut ErrorList) {
     const EXCLUSIVE: &str = "name and selector are mutually exclusive";
     let name = text(&given.name);
     maybe_name(name, crate::validation::names::path_segment, &path.child("name"), errs);

@@ -11,7 +11,7 @@ const OPERATIONS: &[&str] = &["*", "CONNECT", "CREATE", "DELETE", "UPDATE"];
 const SCOPES: &[&str] = &["*", "Cluster", "Namespaced"];
 
 /// Converts a webhook's rule to a policy's rule without resource names.
-pub fn named(rule: &RuleWithOperations) -> NamedRuleWithOperations {
+pub fn to_named_rule(rule: &RuleWithOperations) -> NamedRuleWithOperations {
     let RuleWithOperations { api_groups, api_versions, operations, resources, scope } = rule.clone();
     NamedRuleWithOperations { api_groups, api_versions, operations, resources, scope, resource_names: None }
 }
@@ -20,7 +20,7 @@ pub(crate) fn default_scope(scope: &mut Option<String>) {
     fill(scope, "*".to_owned());
 }
 
-pub fn rule(rule: &NamedRuleWithOperations, path: &Path, errs: &mut ErrorList) {
+pub fn validate_rule(rule: &NamedRuleWithOperations, path: &Path, errs: &mut ErrorList) {
     let list =
         |field: &'static str, given: &Option<Vec<String>>| (path.child(field), given.clone().unwrap_or_default());
     let (at, names) = list("resourceNames", &rule.resource_names);
@@ -31,47 +31,47 @@ pub fn rule(rule: &NamedRuleWithOperations, path: &Path, errs: &mut ErrorList) {
         errs.push(Error::duplicate(&at.index(n), name.as_str()));
     }
     let (at, operations) = list("operations", &rule.operations);
-    wildcard_list(&operations, "operations", &at, errs);
+    validate_wildcard_list(&operations, "operations", &at, errs);
     for (n, operation) in operations.iter().enumerate() {
         supported(operation, OPERATIONS, &at.index(n), errs);
     }
     let (at, groups) = list("apiGroups", &rule.api_groups);
-    wildcard_list(&groups, "API groups", &at, errs);
+    validate_wildcard_list(&groups, "API groups", &at, errs);
     let (at, versions) = list("apiVersions", &rule.api_versions);
-    wildcard_list(&versions, "API versions", &at, errs);
-    no_empty_items(&versions, &at, errs);
+    validate_wildcard_list(&versions, "API versions", &at, errs);
+    forbid_empty_items(&versions, &at, errs);
     let (at, resources) = list("resources", &rule.resources);
-    resource_patterns(&resources, &at, errs);
+    validate_resource_patterns(&resources, &at, errs);
     absent_or_one_of(&rule.scope, SCOPES, &path.child("scope"), errs);
 }
 
 /// The list must not be empty, and may contain `*` only on its own.
-fn wildcard_list(given: &[String], what: &str, path: &Path, errs: &mut ErrorList) {
+fn validate_wildcard_list(given: &[String], what: &str, path: &Path, errs: &mut ErrorList) {
     if given.is_empty() {
         errs.push(Error::required(path, ""));
     }
-    wildcard_is_alone(given, what, path, errs);
+    require_wildcard_alone(given, what, path, errs);
 }
 
-pub(crate) fn wildcard_is_alone(given: &[String], what: &str, path: &Path, errs: &mut ErrorList) {
+pub(crate) fn require_wildcard_alone(given: &[String], what: &str, path: &Path, errs: &mut ErrorList) {
     if given.len() > 1 && given.iter().any(|one| one == "*") {
         let why = format!("if '*' is present, must not specify other {what}");
         errs.push(Error::invalid(path, given.to_vec(), &why));
     }
 }
 
-fn no_empty_items(given: &[String], path: &Path, errs: &mut ErrorList) {
+fn forbid_empty_items(given: &[String], path: &Path, errs: &mut ErrorList) {
     for (n, _) in given.iter().enumerate().filter(|(_, one)| one.is_empty()) {
         errs.push(Error::required(&path.index(n), ""));
     }
 }
 
 /// Accepts `pods`, `pods/status`, `pods/*`, `*/scale`, `*` and `*/*`, unless another entry already covers them.
-fn resource_patterns(given: &[String], path: &Path, errs: &mut ErrorList) {
+fn validate_resource_patterns(given: &[String], path: &Path, errs: &mut ErrorList) {
     if given.is_empty() {
         errs.push(Error::required(path, ""));
     }
-    no_empty_items(given, path, errs);
+    forbid_empty_items(given, path, errs);
     let mut before: BTreeSet<&str> = BTreeSet::new();
     for (n, one) in given.iter().enumerate() {
         let Some((resource, sub)) = one.split_once('/') else { continue };

@@ -9,7 +9,7 @@ use k8s_openapi::api::admissionregistration::v1::{
 };
 use schema::cel::Scope;
 
-use super::{FAILURE_POLICIES, MATCH_POLICIES, REINVOCATION_POLICIES, conditions, rules};
+use super::{FAILURE_POLICIES, MATCH_POLICIES, REINVOCATION_POLICIES, rules, validate_conditions};
 use crate::defaults::fill;
 use crate::validation::{
     Error, ErrorList, PORT_RANGE, Path, absent_or_one_of, check_name, items, maybe_one_of, push_invalid, required,
@@ -70,22 +70,22 @@ pub fn default(hook: &mut MutatingWebhook) {
     }
 }
 
-pub fn webhooks(hooks: &[MutatingWebhook], errs: &mut ErrorList) {
+pub fn validate_webhooks(hooks: &[MutatingWebhook], errs: &mut ErrorList) {
     let path = Path::new("webhooks");
     let mut seen = BTreeSet::new();
     for (n, hook) in hooks.iter().enumerate() {
         let path = path.index(n);
-        webhook(hook, &path, errs);
+        validate_webhook(hook, &path, errs);
         if !hook.name.is_empty() && !seen.insert(&hook.name) {
             errs.push(Error::duplicate(&path.child("name"), hook.name.as_str()));
         }
     }
 }
 
-fn webhook(hook: &MutatingWebhook, path: &Path, errs: &mut ErrorList) {
-    fully_qualified_name(&hook.name, &path.child("name"), errs);
+fn validate_webhook(hook: &MutatingWebhook, path: &Path, errs: &mut ErrorList) {
+    validate_fully_qualified_name(&hook.name, &path.child("name"), errs);
     for (path, rule) in items(&hook.rules, &path.child("rules")) {
-        rules::rule(&rules::named(rule), &path, errs);
+        rules::validate_rule(&rules::to_named_rule(rule), &path, errs);
     }
     absent_or_one_of(&hook.failure_policy, FAILURE_POLICIES, &path.child("failurePolicy"), errs);
     absent_or_one_of(&hook.match_policy, MATCH_POLICIES, &path.child("matchPolicy"), errs);
@@ -102,13 +102,13 @@ fn webhook(hook: &MutatingWebhook, path: &Path, errs: &mut ErrorList) {
         given.iter().for_each(|given| selector::label_selector(given, &path.child(field), errs));
     }
     absent_or_one_of(&hook.reinvocation_policy, REINVOCATION_POLICIES, &path.child("reinvocationPolicy"), errs);
-    client_config(&hook.client_config, &path.child("clientConfig"), errs);
-    conditions(&hook.match_conditions, Scope::default(), &path.child("matchConditions"), errs);
-    review_versions(&hook.admission_review_versions, &path.child("admissionReviewVersions"), errs);
+    validate_client_config(&hook.client_config, &path.child("clientConfig"), errs);
+    validate_conditions(&hook.match_conditions, Scope::default(), &path.child("matchConditions"), errs);
+    validate_review_versions(&hook.admission_review_versions, &path.child("admissionReviewVersions"), errs);
 }
 
 /// A webhook's name must be a domain of at least three labels.
-fn fully_qualified_name(name: &str, path: &Path, errs: &mut ErrorList) {
+fn validate_fully_qualified_name(name: &str, path: &Path, errs: &mut ErrorList) {
     let messages = names::dns_1123_subdomain(name);
     if name.is_empty() {
         errs.push(Error::required(path, ""));
@@ -119,7 +119,7 @@ fn fully_qualified_name(name: &str, path: &Path, errs: &mut ErrorList) {
     }
 }
 
-fn review_versions(versions: &[String], path: &Path, errs: &mut ErrorList) {
+fn validate_review_versions(versions: &[String], path: &Path, errs: &mut ErrorList) {
     if versions.is_empty() {
         return errs.push(Error::required(path, &format!("must specify one of {}", REVIEW_VERSIONS.join(", "))));
     }
@@ -137,15 +137,15 @@ fn review_versions(versions: &[String], path: &Path, errs: &mut ErrorList) {
     }
 }
 
-fn client_config(config: &WebhookClientConfig, path: &Path, errs: &mut ErrorList) {
+fn validate_client_config(config: &WebhookClientConfig, path: &Path, errs: &mut ErrorList) {
     match (&config.url, &config.service) {
-        (Some(given), None) => url(given, &path.child("url"), errs),
-        (None, Some(given)) => service(given, &path.child("service"), errs),
+        (Some(given), None) => validate_url(given, &path.child("url"), errs),
+        (None, Some(given)) => validate_service(given, &path.child("service"), errs),
         _ => errs.push(Error::required(path, "exactly one of url or service is required")),
     }
 }
 
-pub(crate) fn url(url: &str, path: &Path, errs: &mut ErrorList) {
+pub(crate) fn validate_url(url: &str, path: &Path, errs: &mut ErrorList) {
     let (scheme, rest) = url.split_once("://").unwrap_or(("", url));
     if !scheme.eq_ignore_ascii_case("https") {
         errs.push(Error::invalid(path, scheme, &format!("'https' is the only allowed URL scheme; {URL_FORMAT}")));
@@ -193,7 +193,7 @@ fn go_parse_error(rest: &str, host: &str) -> Option<String> {
     Some(format!("invalid URL escape {wrong:?}"))
 }
 
-pub(crate) fn service(service: &ServiceReference, path: &Path, errs: &mut ErrorList) {
+pub(crate) fn validate_service(service: &ServiceReference, path: &Path, errs: &mut ErrorList) {
     required(&service.name, &path.child("name"), errs);
     required(&service.namespace, &path.child("namespace"), errs);
     if let Some(port) = service.port.filter(|port| !(1..=65535).contains(port)) {

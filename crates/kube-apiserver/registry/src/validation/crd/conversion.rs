@@ -20,8 +20,8 @@ pub fn check(conversion: &CustomResourceConversion, path: &Path, errs: &mut Erro
     let webhook = conversion.webhook.clone().unwrap_or_default();
     let (config, versions) = (&webhook.client_config, &webhook.conversion_review_versions);
     if conversion.strategy == "Webhook" {
-        client_config(config.as_ref(), &path.child("webhookClientConfig"), errs);
-        review_versions(versions, &path.child("conversionReviewVersions"), errs);
+        validate_client_config(config.as_ref(), &path.child("webhookClientConfig"), errs);
+        validate_review_versions(versions, &path.child("conversionReviewVersions"), errs);
     } else {
         let set = [(config.is_some(), "webhookClientConfig"), (!versions.is_empty(), "conversionReviewVersions")];
         forbid_set(&set, "should not be set when strategy is not set to Webhook", path, errs);
@@ -29,21 +29,21 @@ pub fn check(conversion: &CustomResourceConversion, path: &Path, errs: &mut Erro
 }
 
 /// Validates the client configuration like that of an admission webhook.
-fn client_config(config: Option<&WebhookClientConfig>, path: &Path, errs: &mut ErrorList) {
+fn validate_client_config(config: Option<&WebhookClientConfig>, path: &Path, errs: &mut ErrorList) {
     let Some(config) = config else {
         return errs.push(Error::required(path, "required when strategy is set to Webhook"));
     };
     match (&config.url, config.service.clone()) {
-        (Some(url), None) => webhook::url(url, &path.child("url"), errs),
+        (Some(url), None) => webhook::validate_url(url, &path.child("url"), errs),
         (None, Some(of)) => {
             let service = ServiceReference { name: of.name, namespace: of.namespace, path: of.path, port: of.port };
-            webhook::service(&service, &path.child("service"), errs);
+            webhook::validate_service(&service, &path.child("service"), errs);
         }
         _ => errs.push(Error::required(path, "exactly one of url or service is required")),
     }
 }
 
-fn review_versions(versions: &[String], path: &Path, errs: &mut ErrorList) {
+fn validate_review_versions(versions: &[String], path: &Path, errs: &mut ErrorList) {
     if versions.is_empty() {
         return errs.push(Error::required(path, ""));
     }

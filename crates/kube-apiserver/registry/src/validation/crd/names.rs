@@ -11,7 +11,7 @@ use crate::validation::{Error, ErrorList, Path, items, kind_name, max_items, met
 const MAX_NAMES: usize = 256;
 
 /// The name of a CRD must be its plural and its group.
-pub fn object_name(object: &CustomResourceDefinition, errs: &mut ErrorList) {
+pub fn validate_object_name(object: &CustomResourceDefinition, errs: &mut ErrorList) {
     let name = text(&object.metadata.name);
     let spec = &object.spec;
     if !name.is_empty() && name != format!("{}.{}", spec.names.plural, spec.group) {
@@ -19,18 +19,18 @@ pub fn object_name(object: &CustomResourceDefinition, errs: &mut ErrorList) {
     }
 }
 
-pub(crate) fn required_names(names: &CustomResourceDefinitionNames, path: &Path, errs: &mut ErrorList) {
+pub(crate) fn validate_required_names(names: &CustomResourceDefinitionNames, path: &Path, errs: &mut ErrorList) {
     required(&names.plural, &path.child("plural"), errs);
     required(text(&names.singular), &path.child("singular"), errs);
     required(&names.kind, &path.child("kind"), errs);
     required(text(&names.list_kind), &path.child("listKind"), errs);
-    optional_names(names, path, errs);
+    validate_optional_names(names, path, errs);
 }
 
-pub(crate) fn optional_names(names: &CustomResourceDefinitionNames, path: &Path, errs: &mut ErrorList) {
+pub(crate) fn validate_optional_names(names: &CustomResourceDefinitionNames, path: &Path, errs: &mut ErrorList) {
     for (name, field) in [(names.plural.as_str(), "plural"), (text(&names.singular), "singular")] {
         if !name.is_empty() {
-            label(name, path.child(field), errs);
+            validate_label(name, path.child(field), errs);
         }
     }
     kind_name(&names.kind, &path.child("kind"), errs);
@@ -38,7 +38,7 @@ pub(crate) fn optional_names(names: &CustomResourceDefinitionNames, path: &Path,
     for (field, list) in [("shortNames", &names.short_names), ("categories", &names.categories)] {
         max_items(list.as_ref().map_or(0, Vec::len), MAX_NAMES, &path.child(field), errs);
         for (path, name) in items(list, &path.child(field)) {
-            label(name, path, errs);
+            validate_label(name, path, errs);
         }
     }
     if !names.kind.is_empty() && names.kind == text(&names.list_kind) {
@@ -50,6 +50,6 @@ pub(crate) fn optional_names(names: &CustomResourceDefinitionNames, path: &Path,
     }
 }
 
-pub fn label(name: &str, path: Path, errs: &mut ErrorList) {
+pub fn validate_label(name: &str, path: Path, errs: &mut ErrorList) {
     push_joined(&rules::dns_1035_label(name), name, &path, errs);
 }

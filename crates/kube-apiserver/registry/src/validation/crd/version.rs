@@ -16,7 +16,7 @@ const FORMATS: &[&str] = &["byte", "date", "date-time", "double", "float", "int3
 const MAX_WARNING: usize = 256;
 const MAX_SELECTABLE: usize = 8;
 
-pub fn deprecation(version: &CustomResourceDefinitionVersion, path: &Path, errs: &mut ErrorList) {
+pub fn validate_deprecation(version: &CustomResourceDefinitionVersion, path: &Path, errs: &mut ErrorList) {
     let Some(warning) = version.deprecation_warning.as_deref() else { return };
     let mut reject = |why: &str| errs.push(Error::invalid(&path.child("deprecationWarning"), warning, why));
     if version.deprecated != Some(true) {
@@ -33,7 +33,7 @@ pub fn deprecation(version: &CustomResourceDefinitionVersion, path: &Path, errs:
     }
 }
 
-pub fn schema(
+pub fn validate_schema(
     validation: &CustomResourceValidation,
     version: &CustomResourceDefinitionVersion,
     path: &Path,
@@ -42,13 +42,13 @@ pub fn schema(
     if let Some(schema) = &validation.open_api_v3_schema {
         errs.extend(structural::validate(schema, &path.child("openAPIV3Schema")));
         if version.subresources.as_ref().is_some_and(|of| of.status.is_some()) {
-            root(schema, &path.child("openAPIV3Schema"), errs);
+            validate_schema_root(schema, &path.child("openAPIV3Schema"), errs);
         }
     }
 }
 
 /// Limits the keywords at the root, because a status write is validated only against the schema of the status.
-fn root(schema: &JSONSchemaProps, path: &Path, errs: &mut ErrorList) {
+fn validate_schema_root(schema: &JSONSchemaProps, path: &Path, errs: &mut ErrorList) {
     const ALLOWED: &str = "Description Type Format Title Maximum ExclusiveMaximum Minimum ExclusiveMinimum MaxLength \
         MinLength Pattern MaxItems MinItems UniqueItems MultipleOf Required Items Properties ExternalDocs Example \
         XPreserveUnknownFields XValidations";
@@ -73,7 +73,7 @@ fn field_names(schema: &JSONSchemaProps) -> Vec<String> {
     fields.into_keys().collect()
 }
 
-pub fn subresources(
+pub fn validate_subresources(
     subresources: &CustomResourceSubresources,
     _version: &CustomResourceDefinitionVersion,
     path: &Path,
@@ -85,7 +85,7 @@ pub fn subresources(
         if given.is_empty() {
             return errs.push(Error::required(&path, ""));
         }
-        if !starts_with_dot(given, &path, errs) {
+        if !require_leading_dot(given, &path, errs) {
             return;
         }
         if given.parse::<api::jsonpath::JsonPath>().is_err() {
@@ -102,7 +102,7 @@ pub fn subresources(
     }
 }
 
-fn starts_with_dot(given: &str, path: &Path, errs: &mut ErrorList) -> bool {
+fn require_leading_dot(given: &str, path: &Path, errs: &mut ErrorList) -> bool {
     let fits = given.starts_with('.');
     if !fits {
         errs.push(Error::invalid(path, given, "must be a simple json path starting with ."));
@@ -135,12 +135,12 @@ pub fn columns(
         if column.json_path.is_empty() {
             errs.push(Error::required(&json_path, ""));
         } else {
-            starts_with_dot(&column.json_path, &json_path, errs);
+            require_leading_dot(&column.json_path, &json_path, errs);
         }
     }
 }
 
-pub fn selectable_fields(version: &CustomResourceDefinitionVersion, path: &Path, errs: &mut ErrorList) {
+pub fn validate_selectable_fields(version: &CustomResourceDefinitionVersion, path: &Path, errs: &mut ErrorList) {
     let Some(fields) = version.selectable_fields.as_ref().filter(|fields| !fields.is_empty()) else { return };
     let Some(schema) = version.schema.as_ref().and_then(|schema| schema.open_api_v3_schema.as_ref()) else {
         let why = "may only be set when `version.schema.openAPIV3Schema` is not included";

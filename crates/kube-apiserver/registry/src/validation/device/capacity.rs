@@ -6,7 +6,7 @@ use k8s_openapi::api::resource::v1::{CapacityRequestPolicy, CapacityRequestPolic
 use super::{Error, ErrorList, Path, bounded_set};
 use crate::validation::{NOT_NEGATIVE, resources::value};
 
-const MAX_VALUES: usize = 10;
+const MAX_VALID_VALUES: usize = 10;
 
 /// Only a device that allows multiple allocations may have a request policy.
 pub fn capacity(of: &DeviceCapacity, shared: bool, path: &Path, errs: &mut ErrorList) {
@@ -16,10 +16,10 @@ pub fn capacity(of: &DeviceCapacity, shared: bool, path: &Path, errs: &mut Error
         return errs.push(Error::forbidden(&path, "allowMultipleAllocations must be true"));
     }
     let Some(total) = value(&of.value.0) else { return };
-    self::policy(policy, total, &path, errs);
+    self::request_policy(policy, total, &path, errs);
 }
 
-fn policy(policy: &CapacityRequestPolicy, total: Quantity, path: &Path, errs: &mut ErrorList) {
+fn request_policy(policy: &CapacityRequestPolicy, total: Quantity, path: &Path, errs: &mut ErrorList) {
     let default = policy.default.as_ref().and_then(|default| value(&default.0));
     let values = policy.valid_values.as_ref().is_some_and(|values| !values.is_empty());
     let missing = |by: &str| Error::required(&path.child("default"), &format!("required when {by} is defined"));
@@ -32,12 +32,12 @@ fn policy(policy: &CapacityRequestPolicy, total: Quantity, path: &Path, errs: &m
         (Some(_), None) => errs.push(missing("validRange")),
         (Some(range), Some(default)) => self::range(range, default, total, &path.child("validRange"), errs),
         (None, None) if values => errs.push(missing("validValues")),
-        (None, Some(default)) if values => self::values(policy, default, total, &path.child("validValues"), errs),
+        (None, Some(default)) if values => self::valid_values(policy, default, total, &path.child("validValues"), errs),
         (None, _) => {}
     }
 }
 
-fn values(policy: &CapacityRequestPolicy, default: Quantity, total: Quantity, path: &Path, errs: &mut ErrorList) {
+fn valid_values(policy: &CapacityRequestPolicy, default: Quantity, total: Quantity, path: &Path, errs: &mut ErrorList) {
     let given = policy.valid_values.as_deref().unwrap_or_default();
     for (at, pair) in given.windows(2).enumerate().filter(|(_, pair)| value(&pair[0].0) > value(&pair[1].0)) {
         let detail = "values must be sorted in ascending order";
@@ -45,7 +45,7 @@ fn values(policy: &CapacityRequestPolicy, default: Quantity, total: Quantity, pa
     }
     bounded_set(
         &policy.valid_values,
-        MAX_VALUES,
+        MAX_VALID_VALUES,
         |option| option.0.as_str(),
         path,
         errs,
@@ -80,12 +80,12 @@ fn range(range: &CapacityRequestPolicyRange, default: Quantity, total: Quantity,
         reject("default", default, default > max, "default is more than max", max);
     }
     if let Some(step) = range.step.as_ref().and_then(|step| value(&step.0)) {
-        self::step(step, [Some(default), Some(min), max], total, path, errs);
+        self::range_step(step, [Some(default), Some(min), max], total, path, errs);
     }
 }
 
 /// Validates the step of a range, which counts from its minimum.
-fn step(
+fn range_step(
     step: Quantity,
     [default, min, max]: [Option<Quantity>; 3],
     total: Quantity,

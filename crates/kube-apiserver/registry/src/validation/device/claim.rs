@@ -9,7 +9,7 @@ use k8s_openapi::api::resource::v1::{
 use serde_json::Value;
 
 use super::{
-    Error, ErrorList, MAX_CONFIGS, Path, bounded_list, bounded_set, configuration, names, selectors, tolerations,
+    Error, ErrorList, MAX_CONFIGS, Path, bounded_list, bounded_set, names, opaque_config, selectors, tolerations,
 };
 use crate::validation::{names as common, required_name, text};
 
@@ -18,9 +18,9 @@ const MAX_CONSTRAINTS: usize = 32;
 const MAX_ALTERNATIVES: usize = 8;
 
 /// The requests of a claim by name, and the names of the alternatives of each.
-pub(crate) struct Requests<'a>(BTreeMap<&'a str, BTreeSet<&'a str>>);
+pub(crate) struct RequestNames<'a>(BTreeMap<&'a str, BTreeSet<&'a str>>);
 
-impl<'a> Requests<'a> {
+impl<'a> RequestNames<'a> {
     pub fn of(claim: Option<&'a DeviceClaim>) -> Self {
         let named = |request: &'a DeviceRequest| {
             let alternatives = request.first_available.iter().flatten().map(|sub| sub.name.as_str());
@@ -37,7 +37,7 @@ impl<'a> Requests<'a> {
     }
 
     /// Checks that `name` is a request of the claim, or one of its alternatives as `request/alternative`.
-    pub fn reference(&self, name: &str, path: &Path, errs: &mut ErrorList) {
+    pub fn check_reference(&self, name: &str, path: &Path, errs: &mut ErrorList) {
         const NO_REQUEST: &str =
             "must be the name of a request in the claim or the name of a request and a subrequest separated by '/'";
         if name.matches('/').count() > 1 {
@@ -51,23 +51,23 @@ impl<'a> Requests<'a> {
         }
     }
 
-    pub fn references(&self, list: &Option<Vec<String>>, path: &Path, errs: &mut ErrorList) {
+    pub fn check_references(&self, list: &Option<Vec<String>>, path: &Path, errs: &mut ErrorList) {
         bounded_set(list, MAX_REQUESTS, String::as_str, path, errs, |name, path, errs| {
-            self.reference(name, path, errs)
+            self.check_reference(name, path, errs)
         });
     }
 }
 
 pub fn spec(spec: &ResourceClaimSpec, path: &Path, errs: &mut ErrorList) {
     let Some(claim) = &spec.devices else { return };
-    let (path, requests) = (path.child("devices"), Requests::of(Some(claim)));
+    let (path, requests) = (path.child("devices"), RequestNames::of(Some(claim)));
     bounded_set(&claim.requests, MAX_REQUESTS, |r| r.name.as_str(), &path.child("requests"), errs, request);
     bounded_list(&claim.constraints, MAX_CONSTRAINTS, &path.child("constraints"), errs, |given, path, errs| {
         constraint(given, &requests, path, errs);
     });
     bounded_list(&claim.config, MAX_CONFIGS, &path.child("config"), errs, |config, path, errs| {
-        requests.references(&config.requests, &path.child("requests"), errs);
-        configuration(config.opaque.as_ref(), false, path, errs);
+        requests.check_references(&config.requests, &path.child("requests"), errs);
+        opaque_config(config.opaque.as_ref(), false, path, errs);
     });
 }
 
@@ -82,15 +82,15 @@ fn request(request: &DeviceRequest, path: &Path, errs: &mut ErrorList) {
             let detail = "exactly one of `exactly` or `firstAvailable` is required, but multiple fields are set";
             errs.push(Error::invalid(path, Value::Null, detail));
         }
-        Some(exactly) => self::exactly(exactly, &path.child("exactly"), errs),
+        Some(exactly) => self::exact_request(exactly, &path.child("exactly"), errs),
         None => {
             let path = path.child("firstAvailable");
-            bounded_set(&request.first_available, MAX_ALTERNATIVES, |sub| sub.name.as_str(), &path, errs, alternative);
+            bounded_set(&request.first_available, MAX_ALTERNATIVES, |sub| sub.name.as_str(), &path, errs, subrequest);
         }
     }
 }
 
-fn alternative(sub: &DeviceSubRequest, path: &Path, errs: &mut ErrorList) {
+fn subrequest(sub: &DeviceSubRequest, path: &Path, errs: &mut ErrorList) {
     names::label(&sub.name, &path.child("name"), errs);
     // An alternative has a subset of the fields of an exact request.
     let same = ExactDeviceRequest {
@@ -103,14 +103,14 @@ fn alternative(sub: &DeviceSubRequest, path: &Path, errs: &mut ErrorList) {
         selectors: sub.selectors.clone(),
         tolerations: sub.tolerations.clone(),
     };
-    exactly(&same, path, errs);
+    exact_request(&same, path, errs);
 }
 
-fn exactly(request: &ExactDeviceRequest, path: &Path, errs: &mut ErrorList) {
+fn exact_request(request: &ExactDeviceRequest, path: &Path, errs: &mut ErrorList) {
     let (class, at) = (request.device_class_name.as_str(), path.child("deviceClassName"));
     required_name(class, common::dns_subdomain, &at, errs);
     selectors(&request.selectors, false, &path.child("selectors"), errs);
-    mode(text(&request.allocation_mode), request.count.unwrap_or(0), path, errs);
+    allocation_mode(text(&request.allocation_mode), request.count.unwrap_or(0), path, errs);
     tolerations(&request.tolerations, &path.child("tolerations"), errs);
     if let Some(CapacityRequirements { requests: Some(amounts) }) = &request.capacity {
         let path = path.child("capacity").child("requests");
@@ -118,7 +118,7 @@ fn exactly(request: &ExactDeviceRequest, path: &Path, errs: &mut ErrorList) {
     }
 }
 
-fn mode(mode: &str, count: i64, path: &Path, errs: &mut ErrorList) {
+fn allocation_mode(mode: &str, count: i64, path: &Path, errs: &mut ErrorList) {
     let at = path.child("count");
     match mode {
         "All" if count != 0 => {
@@ -130,8 +130,8 @@ fn mode(mode: &str, count: i64, path: &Path, errs: &mut ErrorList) {
     }
 }
 
-fn constraint(given: &DeviceConstraint, requests: &Requests<'_>, path: &Path, errs: &mut ErrorList) {
-    requests.references(&given.requests, &path.child("requests"), errs);
+fn constraint(given: &DeviceConstraint, requests: &RequestNames<'_>, path: &Path, errs: &mut ErrorList) {
+    requests.check_references(&given.requests, &path.child("requests"), errs);
     match (&given.match_attribute, &given.distinct_attribute) {
         (Some(name), _) => names::fully_qualified(name, &path.child("matchAttribute"), errs),
         (None, Some(name)) => names::fully_qualified(name, &path.child("distinctAttribute"), errs),

@@ -7,7 +7,7 @@ use super::{Error, ErrorList, Path, binding_conditions, bounded_list, bounded_se
 use crate::validation::{shown, text};
 
 const MAX_PROPERTIES: usize = 32;
-const MAX_VALUE: usize = 64;
+const MAX_ATTRIBUTE_VALUE_BYTES: usize = 64;
 const MAX_TAINTS: usize = 16;
 const MAX_CONSUMPTIONS: usize = 2;
 
@@ -21,12 +21,12 @@ pub fn device(device: &Device, path: &Path, errs: &mut ErrorList) {
     let at = path.child("attributes");
     for (name, value) in device.attributes.iter().flatten() {
         names::qualified(name, &at, errs);
-        attribute(value, &names::member(&at, name), errs);
+        attribute(value, &names::map_entry_path(&at, name), errs);
     }
     let (at, shared) = (path.child("capacity"), device.allow_multiple_allocations == Some(true));
     for (name, value) in device.capacity.iter().flatten() {
         names::qualified(name, &at, errs);
-        capacity::capacity(value, shared, &names::member(&at, name), errs);
+        capacity::capacity(value, shared, &names::map_entry_path(&at, name), errs);
     }
     bounded_list(&device.taints, MAX_TAINTS, &path.child("taints"), errs, taint);
     let at = path.child("consumesCounters");
@@ -36,9 +36,9 @@ pub fn device(device: &Device, path: &Path, errs: &mut ErrorList) {
 
 /// An attribute must have exactly one value.
 fn attribute(a: &DeviceAttribute, path: &Path, errs: &mut ErrorList) {
-    let long = |value: &Option<String>| text(value).len() > MAX_VALUE;
+    let long = |value: &Option<String>| text(value).len() > MAX_ATTRIBUTE_VALUE_BYTES;
     if long(&a.string) {
-        errs.push(Error::too_long(&path.child("string"), MAX_VALUE));
+        errs.push(Error::too_long(&path.child("string"), MAX_ATTRIBUTE_VALUE_BYTES));
     }
     if let Some(version) = &a.version {
         if !is_semver(version) {
@@ -46,7 +46,7 @@ fn attribute(a: &DeviceAttribute, path: &Path, errs: &mut ErrorList) {
             errs.push(Error::invalid(&path.child("version"), version.as_str(), detail));
         }
         if long(&a.version) {
-            errs.push(Error::too_long(&path.child("version"), MAX_VALUE));
+            errs.push(Error::too_long(&path.child("version"), MAX_ATTRIBUTE_VALUE_BYTES));
         }
     }
     let set = [a.bool.is_some(), a.int.is_some(), a.string.is_some(), a.version.is_some()];
@@ -76,7 +76,7 @@ fn consumption(c: &DeviceCounterConsumption, path: &Path, errs: &mut ErrorList) 
 }
 
 /// Validates a device's node selection, which is allowed only with `perDeviceNodeSelection`.
-pub fn nodes(device: &Device, is_per_device: bool, path: &Path, errs: &mut ErrorList) {
+pub fn node_selection(device: &Device, is_per_device: bool, path: &Path, errs: &mut ErrorList) {
     if !is_per_device {
         if device.node_name.is_some() || device.node_selector.is_some() || device.all_nodes.is_some() {
             let detail = "`nodeName`, `nodeSelector` and `allNodes` can only be set if `perDeviceNodeSelection` is set to \

@@ -66,7 +66,7 @@ fn devices(new: &ResourceSliceSpec, old: Option<&ResourceSliceSpec>, path: &Path
     if changed || old.is_some_and(|old| old.per_device_node_selection != new.per_device_node_selection) {
         let is_per_device = new.per_device_node_selection == Some(true);
         for (at, device) in new.devices.iter().flatten().enumerate() {
-            description::nodes(device, is_per_device, &path.index(at), errs);
+            description::node_selection(device, is_per_device, &path.index(at), errs);
         }
     }
 }
@@ -120,7 +120,7 @@ impl NodeSelection<'_> {
         }
         if let Some(nodes) = self.node_selector {
             set.push("`nodeSelector`");
-            one_term(nodes, &path.child("nodeSelector"), errs);
+            require_single_term(nodes, &path.child("nodeSelector"), errs);
         }
         for (flag, field) in [(self.all_nodes, "allNodes"), (self.per_device, "perDeviceNodeSelection")] {
             match flag {
@@ -140,7 +140,7 @@ impl NodeSelection<'_> {
 }
 
 /// A node selector must have one term, so that the selectors of several slices can be combined.
-fn one_term(nodes: &NodeSelector, path: &Path, errs: &mut ErrorList) {
+fn require_single_term(nodes: &NodeSelector, path: &Path, errs: &mut ErrorList) {
     selector::node_selector(nodes, path, errs);
     if nodes.node_selector_terms.len() != 1 {
         let detail = "must have exactly one node selector term";

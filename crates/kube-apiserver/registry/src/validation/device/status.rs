@@ -7,9 +7,9 @@ use k8s_openapi::api::resource::v1::{
     ResourceClaimConsumerReference, ResourceClaimStatus,
 };
 
-use super::claim::Requests;
+use super::claim::RequestNames;
 use super::{
-    Error, ErrorList, MAX_CONFIGS, Path, binding_conditions, bounded_list, bounded_set, configuration, names, object,
+    Error, ErrorList, MAX_CONFIGS, Path, binding_conditions, bounded_list, bounded_set, names, object, opaque_config,
     tolerations,
 };
 use crate::validation::{condition, immutable, max_bytes, max_items, one_of, required, selector, text};
@@ -17,31 +17,31 @@ use crate::validation::{condition, immutable, max_bytes, max_items, one_of, requ
 const MAX_CONSUMERS: usize = 256;
 const MAX_RESULTS: usize = 32;
 const MAX_CONDITIONS: usize = 8;
-const MAX_DATA: usize = 10 << 10;
+const MAX_DATA_BYTES: usize = 10 << 10;
 const MAX_ADDRESSES: usize = 16;
-const MAX_INTERFACE: usize = 256;
-const MAX_HARDWARE_ADDRESS: usize = 128;
+const MAX_INTERFACE_NAME_BYTES: usize = 256;
+const MAX_HARDWARE_ADDRESS_BYTES: usize = 128;
 
 /// A device, or a share of one.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
-struct Id<'a> {
+struct SharedDeviceId<'a> {
     driver: &'a str,
     pool: &'a str,
     device: &'a str,
     share: &'a str,
 }
 
-impl<'a> Id<'a> {
-    fn allocated(of: &'a DeviceRequestAllocationResult) -> Self {
+impl<'a> SharedDeviceId<'a> {
+    fn from_allocation(of: &'a DeviceRequestAllocationResult) -> Self {
         Self { driver: &of.driver, pool: &of.pool, device: &of.device, share: text(&of.share_id) }
     }
 
-    fn reported(of: &'a AllocatedDeviceStatus) -> Self {
+    fn from_status(of: &'a AllocatedDeviceStatus) -> Self {
         Self { driver: &of.driver, pool: &of.pool, device: &of.device, share: text(&of.share_id) }
     }
 
     /// Formats the ID as upstream prints its Go struct.
-    fn shown(&self) -> String {
+    fn to_go_string(&self) -> String {
         let Self { driver, pool, device, share } = self;
         format!("{{\"Driver\":{driver:?},\"Pool\":{pool:?},\"Device\":{device:?},\"ShareID\":{share:?}}}")
     }
@@ -57,7 +57,7 @@ pub fn update(new: &ResourceClaim, old: &ResourceClaim, path: &Path, errs: &mut 
     let at = path.child("allocation");
     match (&now.allocation, &before.allocation) {
         (Some(now), Some(before)) => immutable(now, before, &at, errs),
-        (Some(now), None) => allocation(now, &Requests::of(api::devices::requested(new)), &at, errs),
+        (Some(now), None) => allocation(now, &RequestNames::of(api::devices::device_claim(new)), &at, errs),
         _ => {}
     }
 }
@@ -86,7 +86,7 @@ fn reservations(
     }
 }
 
-fn allocation(given: &AllocationResult, requests: &Requests<'_>, path: &Path, errs: &mut ErrorList) {
+fn allocation(given: &AllocationResult, requests: &RequestNames<'_>, path: &Path, errs: &mut ErrorList) {
     if let Some(devices) = &given.devices {
         let path = path.child("devices");
         bounded_list(&devices.results, MAX_RESULTS, &path.child("results"), errs, |given, path, errs| {
@@ -95,8 +95,8 @@ fn allocation(given: &AllocationResult, requests: &Requests<'_>, path: &Path, er
         // The limit covers the configurations of both the class and the claim.
         bounded_list(&devices.config, 2 * MAX_CONFIGS, &path.child("config"), errs, |config, path, errs| {
             one_of(&config.source, &["FromClaim", "FromClass"], &path.child("source"), errs);
-            requests.references(&config.requests, &path.child("requests"), errs);
-            configuration(config.opaque.as_ref(), false, path, errs);
+            requests.check_references(&config.requests, &path.child("requests"), errs);
+            opaque_config(config.opaque.as_ref(), false, path, errs);
         });
     }
     if let Some(nodes) = &given.node_selector {
@@ -104,15 +104,15 @@ fn allocation(given: &AllocationResult, requests: &Requests<'_>, path: &Path, er
     }
 }
 
-fn result(given: &DeviceRequestAllocationResult, requests: &Requests<'_>, path: &Path, errs: &mut ErrorList) {
-    requests.reference(&given.request, &path.child("request"), errs);
+fn result(given: &DeviceRequestAllocationResult, requests: &RequestNames<'_>, path: &Path, errs: &mut ErrorList) {
+    requests.check_reference(&given.request, &path.child("request"), errs);
     names::driver(&given.driver, &path.child("driver"), errs);
     names::pool(&given.pool, &path.child("pool"), errs);
     names::label(&given.device, &path.child("device"), errs);
     binding_conditions(&given.binding_conditions, &given.binding_failure_conditions, path, errs);
     tolerations(&given.tolerations, &path.child("tolerations"), errs);
     if let Some(id) = &given.share_id {
-        names::share(id, &path.child("shareID"), errs);
+        names::share_id(id, &path.child("shareID"), errs);
     }
     for name in given.consumed_capacity.iter().flatten().map(|(name, _)| name) {
         names::qualified(name, &path.child("consumedCapacity"), errs);
@@ -121,43 +121,43 @@ fn result(given: &DeviceRequestAllocationResult, requests: &Requests<'_>, path: 
 
 fn devices(status: &ResourceClaimStatus, path: &Path, errs: &mut ErrorList) {
     let results = status.allocation.iter().flat_map(|a| &a.devices).flat_map(|d| d.results.iter().flatten());
-    let allocated: BTreeSet<_> = results.map(Id::allocated).collect();
+    let allocated: BTreeSet<_> = results.map(SharedDeviceId::from_allocation).collect();
     bounded_list(&status.devices, usize::MAX, path, errs, |device, path, errs| {
         self::device(device, &allocated, path, errs);
     });
     let mut seen = BTreeSet::new();
     for (at, device) in status.devices.iter().flatten().enumerate() {
-        if !seen.insert(Id::reported(device)) {
-            errs.push(Error::duplicate_shown(&path.index(at), &Id::reported(device).shown()));
+        if !seen.insert(SharedDeviceId::from_status(device)) {
+            errs.push(Error::duplicate_json(&path.index(at), &SharedDeviceId::from_status(device).to_go_string()));
         }
     }
 }
 
-fn device(of: &AllocatedDeviceStatus, allocated: &BTreeSet<Id<'_>>, path: &Path, errs: &mut ErrorList) {
+fn device(of: &AllocatedDeviceStatus, allocated: &BTreeSet<SharedDeviceId<'_>>, path: &Path, errs: &mut ErrorList) {
     names::driver(&of.driver, &path.child("driver"), errs);
     names::pool(&of.pool, &path.child("pool"), errs);
     names::label(&of.device, &path.child("device"), errs);
     if let Some(id) = &of.share_id {
-        names::share(id, &path.child("shareID"), errs);
+        names::share_id(id, &path.child("shareID"), errs);
     }
-    let id = Id::reported(of);
+    let id = SharedDeviceId::from_status(of);
     if !allocated.contains(&id) {
-        errs.push(Error::invalid_shown(path, &id.shown(), "must be an allocated device in the claim"));
+        errs.push(Error::invalid_json(path, &id.to_go_string(), "must be an allocated device in the claim"));
     }
     let (at, count) = (path.child("conditions"), of.conditions.as_ref().map_or(0, Vec::len));
     max_items(count, MAX_CONDITIONS, &at, errs);
-    condition::conditions(&of.conditions, &at, errs);
+    condition::validate_conditions(&of.conditions, &at, errs);
     if let Some(data) = &of.data {
-        object(&data.0, MAX_DATA, &path.child("data"), errs);
+        object(&data.0, MAX_DATA_BYTES, &path.child("data"), errs);
     }
     if let Some(data) = &of.network_data {
-        network(data, &path.child("networkData"), errs);
+        network_data(data, &path.child("networkData"), errs);
     }
 }
 
-fn network(data: &NetworkDeviceData, path: &Path, errs: &mut ErrorList) {
-    max_bytes(text(&data.interface_name).len(), MAX_INTERFACE, &path.child("interfaceName"), errs);
-    max_bytes(text(&data.hardware_address).len(), MAX_HARDWARE_ADDRESS, &path.child("hardwareAddress"), errs);
+fn network_data(data: &NetworkDeviceData, path: &Path, errs: &mut ErrorList) {
+    max_bytes(text(&data.interface_name).len(), MAX_INTERFACE_NAME_BYTES, &path.child("interfaceName"), errs);
+    max_bytes(text(&data.hardware_address).len(), MAX_HARDWARE_ADDRESS_BYTES, &path.child("hardwareAddress"), errs);
     bounded_set(&data.ips, MAX_ADDRESSES, String::as_str, &path.child("ips"), errs, |address, path, errs| {
         let detail = match gosyntax::net::cidr(address) {
             None => "must be a valid address in CIDR form, (e.g. 10.9.8.7/24 or 2001:db8::1/64)".to_owned(),

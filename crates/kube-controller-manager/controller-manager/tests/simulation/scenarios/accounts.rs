@@ -119,8 +119,9 @@ fn bootstrap_token(world: &World, id: &str) {
 }
 
 fn request_certificate(world: &World) {
-    let (pem, _) = pki::request::make(&pki::Leaf::client("system:node:a", Some("system:nodes")), Default::default())
-        .expect("a request");
+    let (pem, _) =
+        pki::request::generate_csr(&pki::Leaf::client("system:node:a", Some("system:nodes")), Default::default())
+            .expect("a request");
     let name = format!("csr-{}", world.rng.next_u64());
     let spec = json!({"request": ByteString(pem.into()), "signerName": "kubernetes.io/kube-apiserver-client-kubelet",
         "usages": ["digital signature", "client auth"], "username": world.rng.one([BOOTSTRAP_USER, "stranger"])});

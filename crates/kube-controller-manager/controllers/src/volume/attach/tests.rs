@@ -38,7 +38,7 @@ fn status(is_listed: bool, is_in_use: bool, ready: &str) -> Value {
     json!({"volumesAttached": listed, "volumesInUse": Vec::from_iter(is_in_use.then_some(UNIQUE)), "conditions": [{"type": "Ready", "status": ready}]})
 }
 
-impl Cluster for World {
+impl ClusterView for World {
     fn node(&self, name: &str) -> Option<Arc<Node>> {
         let mut node = self.node.clone();
         node["metadata"]["name"] = name.into();
@@ -81,7 +81,10 @@ impl World {
     fn plan(&self, attached_to: &[&str]) -> Plan {
         let attachments = Vec::from_iter(attached_to.iter().map(|node| self.attached(node, true)));
         let users = Vec::from_iter(self.pods.iter().flat_map(|node| self.pods_on(node)));
-        volume(&Observed { volume: &self.volume("v").expect("there"), attachments: &attachments, users: &users }, self)
+        plan_volume(
+            &ObservedState { volume: &self.volume("v").expect("there"), attachments: &attachments, users: &users },
+            self,
+        )
     }
 
     /// Returns the plan for the attachment's node at second 400. An unneeded attachment has been so since `since`.
@@ -89,7 +92,7 @@ impl World {
         let (name, attachments) = (&attachment.spec.node_name, std::slice::from_ref(attachment));
         let mut unneeded =
             DetachState { since: [(attachment.uid().to_owned(), at(since))].into(), ..DetachState::default() };
-        node(&NodeAttachments { name, attachments, may_force: self.may_force }, self, &mut unneeded, at(400))
+        plan_node(&NodeAttachments { name, attachments, may_force: self.may_force }, self, &mut unneeded, at(400))
     }
 
     /// Applies the plan's patch of the Node.
@@ -139,7 +142,7 @@ fn a_silent_attacher_is_reported_after_two_minutes() {
     for (is_attached, age, expected) in [(false, 100, (0, Some(20))), (false, 120, (1, None)), (true, 120, (0, None))] {
         let (attachments, mut plan) = ([world.attached("a", is_attached)], Plan::default());
         let now = after_seconds(attachments[0].created(), age);
-        report_timeouts(&Observed { volume: &volume, attachments: &attachments, users: &users }, now, &mut plan);
+        report_timeouts(&ObservedState { volume: &volume, attachments: &attachments, users: &users }, now, &mut plan);
         assert_eq!((plan.events.len(), plan.requeue_after.map(|after| after.as_secs())), expected);
     }
 }
@@ -226,8 +229,8 @@ fn a_manual_attachment_stays_and_blocks_only_other_nodes() {
     assert!(idle.plan_node(&manual[0], 0).is_empty());
     let busy = World { pods: &["a", "b"], ..idle };
     let users = [busy.pods_on("b"), busy.pods_on("a")].concat();
-    let observed = Observed { volume: &busy.volume("v").expect("a PV"), attachments: &manual, users: &users };
-    assert_eq!(writes(&volume(&observed, &busy)), [format!("create volumeattachments/{ON_A}")]);
+    let observed = ObservedState { volume: &busy.volume("v").expect("a PV"), attachments: &manual, users: &users };
+    assert_eq!(writes(&plan_volume(&observed, &busy)), [format!("create volumeattachments/{ON_A}")]);
 }
 
 #[test]
@@ -236,7 +239,7 @@ fn an_attachment_outlives_its_node_and_its_volume_by_six_minutes() {
     let mut stray = world.attached("gone", true);
     Arc::make_mut(&mut stray).spec.source.persistent_volume_name = Some("gone".into());
     let gone = NodeAttachments { name: "gone", attachments: &[stray], may_force: true };
-    assert_eq!([0, 359, 360].map(|second| node(&gone, &world, &mut unneeded, at(second)).ops.len()), [0, 0, 1]);
+    assert_eq!([0, 359, 360].map(|second| plan_node(&gone, &world, &mut unneeded, at(second)).ops.len()), [0, 0, 1]);
 }
 
 #[test]
@@ -266,11 +269,11 @@ fn a_node_that_registers_again_does_not_get_an_attachment_that_is_being_deleted(
     let (idle, mut unneeded) = (world(&[], json!({})), DetachState::default());
     let attachments = &[idle.attached("a", true)];
     for second in [0, 360] {
-        node(&NodeAttachments { name: "gone", attachments, may_force: true }, &idle, &mut unneeded, at(second));
+        plan_node(&NodeAttachments { name: "gone", attachments, may_force: true }, &idle, &mut unneeded, at(second));
     }
-    assert_eq!(unneeded.forced(), [ON_A]);
+    assert_eq!(unneeded.forced_detaches(), [ON_A]);
     let back = world(&["a"], status(false, true, "True"));
-    let plan = node(&NodeAttachments { name: "a", attachments, may_force: true }, &back, &mut unneeded, at(361));
+    let plan = plan_node(&NodeAttachments { name: "a", attachments, may_force: true }, &back, &mut unneeded, at(361));
     assert_eq!(Vec::from_iter(back.after(&plan).plan_node(&attachments[0], 400).ops.iter().map(Op::is_delete)), [true]);
 }
 
@@ -287,8 +290,8 @@ fn an_unused_pv_with_the_same_handle_is_ignored() {
     let twin = World { mode: "ReadOnlyMany", ..world(&[], json!({})) }.volume("twin").expect("there");
     let once = world(&["a", "b"], json!({}));
     let users = [once.pods_on("a"), once.pods_on("b")].concat();
-    let observed = Observed { volume: &twin, attachments: &[], users: &users };
-    let plan = volume(&observed, &once);
+    let observed = ObservedState { volume: &twin, attachments: &[], users: &users };
+    let plan = plan_volume(&observed, &once);
     let made: VolumeAttachment = crate::testing::written(&plan.ops[0]);
     assert_eq!((plan.ops.len(), made.spec.source.persistent_volume_name.as_deref()), (1, Some("v")));
 }

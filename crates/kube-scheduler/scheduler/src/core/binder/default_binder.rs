@@ -6,7 +6,7 @@ use kube::api::PostParams;
 use scheduling::plugins::default_binder::NAME;
 use serde::de::IgnoredAny;
 
-use super::{Binder, Requests};
+use super::{Binder, BinderFuture};
 use crate::core::Binding;
 use crate::writer::{BindResult, Writer, error_message};
 
@@ -18,7 +18,7 @@ impl Binder for DefaultBinder {
         NAME
     }
 
-    fn bind<'a>(&self, writer: &'a Writer, binding: &'a Binding) -> Requests<'a, BindResult> {
+    fn bind<'a>(&self, writer: &'a Writer, binding: &'a Binding) -> BinderFuture<'a, BindResult> {
         Some(Box::pin(bind(writer, binding)))
     }
 }

@@ -8,9 +8,9 @@ use k8s_openapi::api::core::v1::PersistentVolumeClaim;
 use kube::Api;
 use scheduling::PodInfo;
 use scheduling::plugins::volume_binding::NAME;
-use scheduling::storage::Claims;
+use scheduling::storage::PvcBindingState;
 
-use super::{Binder, Requests};
+use super::{Binder, BinderFuture};
 use crate::core::{Binding, Core, Effect};
 use crate::volumes;
 use crate::writer::{Writer, error_message};
@@ -30,19 +30,24 @@ impl Binder for VolumeBinding {
         node: &Arc<str>,
         now: Instant,
     ) -> Result<Option<Effect>, String> {
-        let Claims::Unbound(unbound) = volumes::pvc_status(&core.profiles, &core.snapshot.storage, pod) else {
+        let PvcBindingState::Unbound(unbound) = volumes::pvc_status(&core.profiles, &core.snapshot.storage, pod) else {
             return Ok(None);
         };
         // A change to one of the PVCs requeues the pod before the timeout.
         let timeout = core.profiles.get(pod).map(|profile| profile.bind_timeout).unwrap_or_default();
-        core.queue.wait(&pod.uid, NAME, timeout.saturating_sub(core.waiting_pods.waited(&pod.uid, now)), now);
+        core.queue.wait_for_plugin(
+            &pod.uid,
+            NAME,
+            timeout.saturating_sub(core.waiting_pods.waited(&pod.uid, now)),
+            now,
+        );
         let found = volumes::find_matching_pvs(&core.snapshot, pod, node);
         core.waiting_pods.add(&mut core.snapshot, pod, node, now);
         let selection = core.assumed_pvcs.assume(&mut core.snapshot.storage, pod.clone(), node.clone(), unbound, found);
         Ok(Some(Effect::BindVolumes(selection)))
     }
 
-    fn pre_bind<'a>(&self, writer: &'a Writer, binding: &'a Binding) -> Requests<'a> {
+    fn pre_bind<'a>(&self, writer: &'a Writer, binding: &'a Binding) -> BinderFuture<'a> {
         if binding.volumes.is_empty() { None } else { Some(Box::pin(verify_pvcs(writer, binding))) }
     }
 }

@@ -9,7 +9,7 @@ use scheduling::plugins::{self, Row};
 use scheduling::profile::ProfileConfig;
 
 use super::*;
-use crate::core::binder::{Binder, Requests};
+use crate::core::binder::{Binder, BinderFuture};
 use crate::writer::{BindResult, Writer};
 
 thread_local!(static CALLS: RefCell<Vec<String>> = RefCell::default());
@@ -23,7 +23,7 @@ fn note(point: &str, pod: &str) {
 struct TestPlugin;
 
 impl Plugin for TestPlugin {
-    fn rank(&self, pod: &PodInfo) -> i64 {
+    fn queue_rank(&self, pod: &PodInfo) -> i64 {
         -pod.requests.exact.milli_cpu
     }
 
@@ -50,20 +50,20 @@ impl Binder for TestPlugin {
         note("unreserve", uid);
     }
 
-    fn pre_bind<'a>(&self, _: &'a Writer, binding: &'a Binding) -> Requests<'a> {
+    fn pre_bind<'a>(&self, _: &'a Writer, binding: &'a Binding) -> BinderFuture<'a> {
         noted("preBind", binding, ())
     }
 
-    fn bind<'a>(&self, _: &'a Writer, binding: &'a Binding) -> Requests<'a, BindResult> {
+    fn bind<'a>(&self, _: &'a Writer, binding: &'a Binding) -> BinderFuture<'a, BindResult> {
         noted("bind", binding, BindResult::Bound)
     }
 
-    fn post_bind<'a>(&self, _: &'a Writer, binding: &'a Binding) -> Requests<'a> {
+    fn post_bind<'a>(&self, _: &'a Writer, binding: &'a Binding) -> BinderFuture<'a> {
         noted("postBind", binding, ())
     }
 }
 
-fn noted<'a, T: Send + 'a>(point: &'a str, binding: &'a Binding, outcome: T) -> Requests<'a, T> {
+fn noted<'a, T: Send + 'a>(point: &'a str, binding: &'a Binding, outcome: T) -> BinderFuture<'a, T> {
     Some(Box::pin(async move {
         note(point, &binding.pod.name);
         Ok(outcome)
@@ -157,7 +157,7 @@ fn being_woken_does_not_prolong_the_wait_for_a_permit() {
     fixture.node("other", json!({}));
     assert!(matches!(fixture.step(), Some(Effect::BindVolumes(_))));
     fixture.now += 10 * SECOND;
-    assert_eq!(fixture.core.deadline(), Some(fixture.now));
+    assert_eq!(fixture.core.next_wakeup(), Some(fixture.now));
     assert!(fixture.report().message.ends_with("rejected due to timeout after waiting 30s at plugin Own."));
     assert_eq!((fixture.milli_cpu("n"), CALLS.take().pop().as_deref()), (0, Some("unreserve waits")));
 }

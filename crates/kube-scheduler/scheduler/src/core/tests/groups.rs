@@ -358,7 +358,7 @@ fn the_group_status_is_written_at_quorum_and_retried() {
     let Some(Effect::Scheduled(group)) = fixture.step() else { panic!("expected the group to be told") };
     fixture.core.group_status_failed(&group, fixture.now);
     assert!(fixture.step().is_none());
-    fixture.now = fixture.core.deadline().expect("it is tried again");
+    fixture.now = fixture.core.next_wakeup().expect("it is tried again");
     assert!(matches!(fixture.step(), Some(Effect::Scheduled(_))) && fixture.step().is_none());
     // Simulates the state that a new leader finds.
     fixture.core.group_changed(("default".into(), "g".into()), Some(group), fixture.now);

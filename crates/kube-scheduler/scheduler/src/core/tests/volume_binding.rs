@@ -94,7 +94,7 @@ fn a_short_bind_timeout_is_kept_to() {
     fixture.core.profiles = Profiles::new(vec![profile]);
     replica(&mut fixture, "x");
     selected_node(&mut fixture);
-    fixture.now = fixture.core.deadline().filter(|at| *at == fixture.now + 30 * SECOND).expect("it is due then");
+    fixture.now = fixture.core.next_wakeup().filter(|at| *at == fixture.now + 30 * SECOND).expect("it is due then");
     assert!(fixture.report().message.ends_with("context deadline exceeded"));
 }
 

@@ -83,7 +83,7 @@ impl<'a> SpreadFilter<'a> {
         let pod = self.cycle.pod;
         for (constraint, domain) in self.constraints.iter().zip(&mut self.domains) {
             if let Some(value) = node.labels.get(&constraint.topology_key)
-                && constraint.covers(pod, other)
+                && constraint.selects_pod(pod, other)
                 && constraint.includes_node(pod, node)
             {
                 domain.add(value, delta);
@@ -118,7 +118,7 @@ impl Filter for SpreadFilter<'_> {
         self.update_with_pod(pod, node, -1);
     }
 
-    fn into_counts(self: Box<Self>) -> Option<Box<dyn Any + Send>> {
+    fn into_cached_counts(self: Box<Self>) -> Option<Box<dyn Any + Send>> {
         Some(Box::new((self.constraints, self.domains)))
     }
 }

@@ -39,7 +39,7 @@ impl DomainCounts {
         }
         for change in cached.pod_changes {
             let one = |constraint: &SpreadConstraint| {
-                if constraint.covers(cycle.pod, &change.pod) { change.delta() } else { 0 }
+                if constraint.selects_pod(cycle.pod, &change.pod) { change.delta() } else { 0 }
             };
             members.add(cycle.pod, &cycle.snapshot.nodes()[change.at], one);
         }
@@ -51,7 +51,7 @@ impl DomainCounts {
     fn nodes_with_matches<'a>(&self, cycle: Cycle<'a>) -> Option<&'a NodeCounts> {
         let selector = &self.constraints.first()?.selector;
         let agree = self.constraints.iter().all(|constraint| constraint.selector == *selector);
-        cycle.snapshot.pod_index().selected(&cycle.pod.namespace, selector).filter(|_| agree)
+        cycle.snapshot.pod_index().nodes_for_selector(&cycle.pod.namespace, selector).filter(|_| agree)
     }
 
     fn is_counted(&self, node: &NodeInfo) -> bool {
@@ -145,7 +145,7 @@ impl Score for SpreadScorer<'_> {
         }
     }
 
-    fn into_counts(self: Box<Self>) -> Option<Box<dyn Any + Send>> {
+    fn into_cached_counts(self: Box<Self>) -> Option<Box<dyn Any + Send>> {
         Some(Box::new(self.members))
     }
 }

@@ -8,7 +8,7 @@ use std::collections::HashMap;
 use api::volumes::{class_of, selected_node, volume_name};
 use k8s_openapi::api::core::v1::PersistentVolumeClaim;
 use k8s_openapi::api::storage::v1::StorageClass;
-use local_volumes::limited::{self, Refusal, Report};
+use local_volumes::limited::{self, CapacityError, Report};
 use local_volumes::parent_directory;
 
 use crate::snapshot::Snapshot;
@@ -63,8 +63,8 @@ impl<'a> LocalCapacity<'a> {
         for (_, dir, _) in new() {
             let bytes = new().filter(|(_, other, _)| other == dir).map(|it| it.2).fold(0, u64::saturating_add);
             let promised = self.promised.get(&(node, dir)).copied().unwrap_or_default();
-            limited::admit(self.reports.get(node), dir, promised, bytes).map_err(|refusal| match refusal {
-                Refusal::NoRoom(_) => "node(s) did not have enough free storage",
+            limited::check_capacity(self.reports.get(node), dir, promised, bytes).map_err(|refusal| match refusal {
+                CapacityError::NoRoom(_) => "node(s) did not have enough free storage",
                 _ => "node(s) cannot enforce volume sizes",
             })?;
         }

@@ -13,14 +13,14 @@ use crate::extension_point::Point;
 use crate::framework::{Cycle, Plugin, PreFilter, Score};
 use crate::node::NodeInfo;
 use crate::plugins::node_resources_fit::{MAX_SHAPE_SCORE, ShapePoint, interpolate, validate_shape};
-use crate::plugins::{ArgsError, Row, parse};
+use crate::plugins::{ArgsError, Row, parse_args};
 use crate::pod::PodInfo;
 use crate::quantity;
 use crate::selector::Selector;
 use crate::snapshot::Snapshot;
 
 /// Replaces the plugin's row in the table.
-pub(crate) const ROW: Row =
+pub(crate) const PLUGIN_ROW: Row =
     Row { name: NAME, points: &[Point::Filter, Point::Score, Point::Reserve, Point::PreBind], weight: 1, build };
 
 /// Prefers the node with the most free storage.
@@ -32,7 +32,8 @@ struct ScoringVolumeBinding {
 }
 
 fn build(args: &Value) -> Result<Box<dyn Plugin>, ArgsError> {
-    let shape = parse::<Args>(args)?.shape.filter(|shape| !shape.is_empty()).unwrap_or_else(|| DEFAULT_SHAPE.into());
+    let shape =
+        parse_args::<Args>(args)?.shape.filter(|shape| !shape.is_empty()).unwrap_or_else(|| DEFAULT_SHAPE.into());
     validate_shape("shape", &shape)?;
     Ok(Box::new(ScoringVolumeBinding { shape }))
 }
@@ -49,16 +50,16 @@ impl Plugin for ScoringVolumeBinding {
         Some(Box::new(UtilizationScorer { shape: &self.shape, volumes, pools }))
     }
 
-    fn hint(&self, pod: &PodInfo, event: Event<'_>) -> bool {
-        VolumeBinding.hint(pod, event)
+    fn queueing_hint(&self, pod: &PodInfo, event: Event<'_>) -> bool {
+        VolumeBinding.queueing_hint(pod, event)
     }
 }
 
 /// The nodes that a CSIStorageCapacity applies to, and its available bytes.
-type Pool<'a> = (&'a Selector, i64);
+type CapacityPool<'a> = (&'a Selector, i64);
 
 /// Returns the pools in which a PVC can be provisioned.
-fn pools<'a>(snapshot: &'a Snapshot, waiting: &UnboundClaim<'_>) -> Vec<Pool<'a>> {
+fn pools<'a>(snapshot: &'a Snapshot, waiting: &UnboundClaim<'_>) -> Vec<CapacityPool<'a>> {
     let requested = requested_bytes(waiting.claim);
     let reported = snapshot.storage.capacities.iter().filter(|_| waiting.room.is_some());
     let fitting = reported.filter(|(_, it)| *it.class == *class_of(waiting.claim) && it.largest >= requested);
@@ -71,12 +72,12 @@ struct UtilizationScorer<'a> {
     shape: &'a [ShapePoint],
     volumes: PodVolumes<'a>,
     /// One list for each PVC in `volumes.waiting`.
-    pools: Vec<Vec<Pool<'a>>>,
+    pools: Vec<Vec<CapacityPool<'a>>>,
 }
 
 impl Score for UtilizationScorer<'_> {
     fn score(&self, node: &NodeInfo) -> i64 {
-        let matches = self.volumes.matches(node).unwrap_or_default();
+        let matches = self.volumes.match_pvs(node).unwrap_or_default();
         // The requested and the available bytes of each StorageClass.
         let mut classes = BTreeMap::<&str, (i128, i128)>::new();
         for (claim, volume) in &matches {

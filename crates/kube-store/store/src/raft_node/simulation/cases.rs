@@ -3,11 +3,11 @@
 use history::{At, Keys, Outcome, Request};
 use raft::prelude::{ConfState, Message, MessageType, Snapshot, SnapshotMetadata};
 
-use super::clients::{deletion, permit};
+use super::clients::{deletion, dummy_permit};
 use super::cluster::{CLUSTER_ID, Cluster};
 use super::injected_bug::InjectedBug;
 use super::member::{Member, Settings};
-use super::operator::of;
+use super::operator::change_for_member;
 use super::rng::Rng;
 use crate::pb::etcdserverpb as pb;
 use crate::pb::kvraft::command::Op;
@@ -29,13 +29,13 @@ const SETTINGS: Settings = Settings {
     max_applied_bytes: MAX_APPLIED_BYTES,
 };
 
-type Done = Result<(), String>;
+type TestResult = Result<(), String>;
 
-fn settled(settings: Settings, size: u64) -> Result<Cluster, String> {
-    with_bug(settings, size, None)
+fn settled_cluster(settings: Settings, size: u64) -> Result<Cluster, String> {
+    cluster_with_bug(settings, size, None)
 }
 
-fn with_bug(settings: Settings, size: u64, bug: Option<InjectedBug>) -> Result<Cluster, String> {
+fn cluster_with_bug(settings: Settings, size: u64, bug: Option<InjectedBug>) -> Result<Cluster, String> {
     let mut cluster = Cluster::without_faults(settings, size, bug);
     cluster.recover()?;
     Ok(cluster)
@@ -46,110 +46,110 @@ fn leader(cluster: &Cluster) -> usize {
     cluster.position(id).expect("a member")
 }
 
-fn put(cluster: &mut Cluster, client: usize, n: usize) -> Done {
+fn put(cluster: &mut Cluster, client: usize, n: usize) -> TestResult {
     let request = cluster.clients[client].put(&mut cluster.rng);
     let input = cluster.clients[client].submit(cluster.now, cluster.members[n].id, request);
-    cluster.input(n, input)
+    cluster.send_input(n, input)
 }
 
-fn steps(cluster: &mut Cluster, until: u64) -> Done {
+fn run_until(cluster: &mut Cluster, until: u64) -> TestResult {
     while cluster.now < until {
         cluster.step()?;
     }
     Ok(())
 }
 
-fn finish(mut cluster: Cluster) -> Done {
+fn recover_and_check(mut cluster: Cluster) -> TestResult {
     cluster.recover()?;
     cluster.run_final_checks().map(drop)
 }
 
 /// etcd bug: a sole member responded before its entry was on disk.
 #[test]
-fn a_sole_member_loses_no_write_in_any_crash() -> Done {
+fn a_sole_member_loses_no_write_in_any_crash() -> TestResult {
     for delay in 0..40 {
-        let mut cluster = settled(Settings { seed: delay, snapshot_count: 2, ..SETTINGS }, 1)?;
+        let mut cluster = settled_cluster(Settings { seed: delay, snapshot_count: 2, ..SETTINGS }, 1)?;
         for client in 0..3 {
             put(&mut cluster, client, 0)?;
         }
         let until = cluster.now + delay;
-        steps(&mut cluster, until)?;
+        run_until(&mut cluster, until)?;
         cluster.crash(0);
-        finish(cluster)?;
+        recover_and_check(cluster)?;
     }
     Ok(())
 }
 
 /// Deletes and compacts all keys, and crashes `delay` milliseconds later.
-pub fn interrupted_compaction(delay: u64, bug: Option<InjectedBug>) -> Done {
-    let mut cluster = with_bug(Settings { seed: delay, snapshot_count: 1, ..SETTINGS }, 1, bug)?;
+pub fn interrupted_compaction(delay: u64, bug: Option<InjectedBug>) -> TestResult {
+    let mut cluster = cluster_with_bug(Settings { seed: delay, snapshot_count: 1, ..SETTINGS }, 1, bug)?;
     put(&mut cluster, 0, 0)?;
     cluster.recover()?;
     let (now, id) = (cluster.now, cluster.members[0].id);
     let input = cluster.clients[0].submit(now, id, deletion(Keys::all()));
-    cluster.input(0, input)?;
+    cluster.send_input(0, input)?;
     cluster.recover()?;
     let compaction = cluster.clients[0].compact_all();
     let input = cluster.clients[0].submit(cluster.now, id, compaction);
-    cluster.input(0, input)?;
+    cluster.send_input(0, input)?;
     let until = cluster.now + delay;
-    steps(&mut cluster, until)?;
+    run_until(&mut cluster, until)?;
     cluster.crash(0);
     cluster.recover()?;
     put(&mut cluster, 0, 0)?;
-    finish(cluster)
+    recover_and_check(cluster)
 }
 
 /// etcd bug: the revision was restored from the newest record that a compaction had left.
 #[test]
-fn the_revision_stays_when_a_compaction_is_interrupted() -> Done {
+fn the_revision_stays_when_a_compaction_is_interrupted() -> TestResult {
     (0..150).try_for_each(|delay| interrupted_compaction(delay, None))
 }
 
 /// etcd bug: a paused leader served requests after resuming, before it learned that it was deposed.
 #[test]
-fn a_paused_leader_serves_no_stale_read() -> Done {
+fn a_paused_leader_serves_no_stale_read() -> TestResult {
     for seed in 0..20 {
-        let mut cluster = settled(Settings { seed, ..SETTINGS }, 3)?;
+        let mut cluster = settled_cluster(Settings { seed, ..SETTINGS }, 3)?;
         let old = leader(&cluster);
         let resumes = cluster.now + 1_000;
         cluster.members[old].paused_until = resumes;
         let other = (old + 1) % 3;
         let now = cluster.now;
-        steps(&mut cluster, now + 600)?;
+        run_until(&mut cluster, now + 600)?;
         put(&mut cluster, 0, other)?;
-        steps(&mut cluster, resumes - 1)?;
+        run_until(&mut cluster, resumes - 1)?;
         // The read waits in the paused process's socket, ahead of all later messages from its peers.
         let id = cluster.members[old].id;
-        let read = cluster.clients[1].linearizable(cluster.now, id, Keys::all(), At::Latest);
-        cluster.input(old, read)?;
+        let read = cluster.clients[1].linearizable_read(cluster.now, id, Keys::all(), At::Latest);
+        cluster.send_input(old, read)?;
         put(&mut cluster, 2, old)?;
-        finish(cluster)?;
+        recover_and_check(cluster)?;
     }
     Ok(())
 }
 
-fn renew(cluster: &mut Cluster, client: usize, n: usize, lease: i64) -> Done {
+fn renew(cluster: &mut Cluster, client: usize, n: usize, lease: i64) -> TestResult {
     let (id, shared) = (cluster.members[n].id, cluster.members[n].shared.clone());
-    let (input, at_once) = cluster.clients[client].renewal(cluster.now, id, &shared, lease);
+    let (input, at_once) = cluster.clients[client].start_renewal(cluster.now, id, &shared, lease);
     cluster.history.operations.extend(at_once);
-    input.map_or(Ok(()), |input| cluster.input(n, input))
+    input.map_or(Ok(()), |input| cluster.send_input(n, input))
 }
 
 /// A leader is paused for longer than a lease's TTL, while the next leader keeps renewing the lease. It resumes and
 /// checks for expired leases before it learns of the new leader.
-pub fn renewed_by_successor(seed: u64, bug: Option<InjectedBug>) -> Done {
-    let mut cluster = with_bug(Settings { seed, ..SETTINGS }, 3, bug)?;
+pub fn run_successor_renewal(seed: u64, bug: Option<InjectedBug>) -> TestResult {
+    let mut cluster = cluster_with_bug(Settings { seed, ..SETTINGS }, 3, bug)?;
     let old = leader(&cluster);
     let id = cluster.members[old].id;
     let grant = cluster.clients[0].grant(1);
     let input = cluster.clients[0].submit(cluster.now, id, grant);
-    cluster.input(old, input)?;
+    cluster.send_input(old, input)?;
     cluster.recover()?;
     let lease = cluster.clients[0].newest_lease().ok_or("no lease was granted")?;
     let put = cluster.clients[0].put_with_lease(lease, &mut cluster.rng);
     let input = cluster.clients[0].submit(cluster.now, id, put);
-    cluster.input(old, input)?;
+    cluster.send_input(old, input)?;
     cluster.recover()?;
     let wakes = cluster.now + 2_500;
     cluster.members[old].paused_until = wakes;
@@ -159,70 +159,70 @@ pub fn renewed_by_successor(seed: u64, bug: Option<InjectedBug>) -> Done {
             renew(&mut cluster, 0, next, lease)?;
         }
         let until = cluster.now + 100;
-        steps(&mut cluster, until)?;
+        run_until(&mut cluster, until)?;
     }
-    finish(cluster)
+    recover_and_check(cluster)
 }
 
 #[test]
-fn a_lease_renewed_by_the_next_leader_does_not_expire() -> Done {
-    (0..20).try_for_each(|seed| renewed_by_successor(seed, None))
+fn a_lease_renewed_by_the_next_leader_does_not_expire() -> TestResult {
+    (0..20).try_for_each(|seed| run_successor_renewal(seed, None))
 }
 
 /// A leader with a valid confirmation is paused, its successor revokes a lease, and the old leader is asked to renew
 /// it.
-pub fn revoked_by_successor(seed: u64, bug: Option<InjectedBug>) -> Done {
-    let mut cluster = with_bug(Settings { seed, ..SETTINGS }, 3, bug)?;
+pub fn run_successor_revocation(seed: u64, bug: Option<InjectedBug>) -> TestResult {
+    let mut cluster = cluster_with_bug(Settings { seed, ..SETTINGS }, 3, bug)?;
     let old = leader(&cluster);
     let (other, id) = ((old + 1) % 3, cluster.members[old].id);
     let grant = cluster.clients[0].grant(86_400);
     let input = cluster.clients[0].submit(cluster.now, id, grant);
-    cluster.input(old, input)?;
+    cluster.send_input(old, input)?;
     cluster.recover()?;
     let lease = cluster.clients[0].newest_lease().ok_or("no lease was granted")?;
     renew(&mut cluster, 0, old, lease)?;
     cluster.recover()?;
     let resumes = cluster.now + 1_000;
     cluster.members[old].paused_until = resumes;
-    steps(&mut cluster, resumes - 400)?;
+    run_until(&mut cluster, resumes - 400)?;
     let revoke = (Request::LeaseRevoke { id: lease }, Op::LeaseRevoke(pb::LeaseRevokeRequest { id: lease }));
     let input = cluster.clients[1].submit(cluster.now, cluster.members[other].id, revoke);
-    cluster.input(other, input)?;
-    steps(&mut cluster, resumes - 1)?;
+    cluster.send_input(other, input)?;
+    run_until(&mut cluster, resumes - 1)?;
     renew(&mut cluster, 2, old, lease)?;
-    finish(cluster)
+    recover_and_check(cluster)
 }
 
 #[test]
-fn a_lease_revoked_by_the_next_leader_is_not_renewed() -> Done {
-    (0..20).try_for_each(|seed| revoked_by_successor(seed, None))
+fn a_lease_revoked_by_the_next_leader_is_not_renewed() -> TestResult {
+    (0..20).try_for_each(|seed| run_successor_revocation(seed, None))
 }
 
 /// A leader with a valid confirmation cannot apply entries, because its slow disk is still writing a membership change.
 /// The other members commit a lease's revocation and respond, and the leader is then asked to renew the lease.
-pub fn revoked_during_slow_sync(seed: u64, bug: Option<InjectedBug>) -> Done {
-    let mut cluster = with_bug(Settings { seed, ..SETTINGS }, 3, bug)?;
+pub fn revoked_during_slow_sync(seed: u64, bug: Option<InjectedBug>) -> TestResult {
+    let mut cluster = cluster_with_bug(Settings { seed, ..SETTINGS }, 3, bug)?;
     let slow = leader(&cluster);
     let (other, id) = ((slow + 1) % 3, cluster.members[slow].id);
     let grant = cluster.clients[0].grant(86_400);
     let input = cluster.clients[0].submit(cluster.now, id, grant);
-    cluster.input(slow, input)?;
+    cluster.send_input(slow, input)?;
     cluster.recover()?;
     let lease = cluster.clients[0].newest_lease().ok_or("no lease was granted")?;
     renew(&mut cluster, 0, slow, lease)?;
     while !cluster.clients[0].is_idle() {
         cluster.step()?;
     }
-    remove(&mut cluster, slow, UNKNOWN_MEMBER)?;
+    remove_member(&mut cluster, slow, UNKNOWN_MEMBER)?;
     let revoke = (Request::LeaseRevoke { id: lease }, Op::LeaseRevoke(pb::LeaseRevokeRequest { id: lease }));
     let input = cluster.clients[1].submit(cluster.now, cluster.members[other].id, revoke);
-    cluster.input(other, input)?;
+    cluster.send_input(other, input)?;
     let waits = cluster.now + 500;
     while !cluster.clients[1].is_idle() && cluster.now < waits {
         if cluster.clients[0].is_idle() {
             // A read before the revocation is committed renews the leader's confirmation.
-            let read = cluster.clients[0].linearizable(cluster.now, id, Keys::all(), At::Latest);
-            cluster.input(slow, read)?;
+            let read = cluster.clients[0].linearizable_read(cluster.now, id, Keys::all(), At::Latest);
+            cluster.send_input(slow, read)?;
         }
         cluster.step()?;
         if let Some(at) = &mut cluster.members[slow].synced_at {
@@ -230,13 +230,13 @@ pub fn revoked_during_slow_sync(seed: u64, bug: Option<InjectedBug>) -> Done {
         }
     }
     let after = cluster.now + 1;
-    steps(&mut cluster, after)?;
+    run_until(&mut cluster, after)?;
     renew(&mut cluster, 2, slow, lease)?;
-    finish(cluster)
+    recover_and_check(cluster)
 }
 
 #[test]
-fn a_lease_revoked_during_a_slow_sync_is_not_renewed() -> Done {
+fn a_lease_revoked_during_a_slow_sync_is_not_renewed() -> TestResult {
     (0..20).try_for_each(|seed| revoked_during_slow_sync(seed, None))
 }
 
@@ -244,58 +244,58 @@ fn a_lease_revoked_during_a_slow_sync_is_not_renewed() -> Done {
 fn no_op_proposal() -> Proposal {
     let (answer, _answered) = tokio::sync::oneshot::channel();
     let op = Op::LeaseRevoke(pb::LeaseRevokeRequest { id: NO_LEASE });
-    Proposal { op, required_term: None, answer, _permit: permit() }
+    Proposal { op, required_term: None, answer, _permit: dummy_permit() }
 }
 
-fn remove(cluster: &mut Cluster, asked: usize, id: u64) -> Done {
+fn remove_member(cluster: &mut Cluster, asked: usize, id: u64) -> TestResult {
     let (answer, _answered) = tokio::sync::oneshot::channel();
-    let op = Op::MemberChange(of(Kind::Remove, id));
-    cluster.input(asked, Input::Propose(Proposal { op, required_term: None, answer, _permit: permit() }))
+    let op = Op::MemberChange(change_for_member(Kind::Remove, id));
+    cluster.send_input(asked, Input::Propose(Proposal { op, required_term: None, answer, _permit: dummy_permit() }))
 }
 
 /// Past bug: Raft keeps no progress for a removed leader, and panicked when that leader's entries were acknowledged.
 #[test]
-fn a_leader_removes_itself_with_writes_under_way() -> Done {
+fn a_leader_removes_itself_with_writes_under_way() -> TestResult {
     for seed in 0..50 {
-        let mut cluster = settled(Settings { seed, ..SETTINGS }, 2 + seed % 4)?;
+        let mut cluster = settled_cluster(Settings { seed, ..SETTINGS }, 2 + seed % 4)?;
         let leads = leader(&cluster);
         let id = cluster.members[leads].id;
         put(&mut cluster, 0, leads)?;
-        remove(&mut cluster, leads, id)?;
+        remove_member(&mut cluster, leads, id)?;
         for client in 1..4 {
             put(&mut cluster, client, leads)?;
             let now = cluster.now;
-            steps(&mut cluster, now + seed % 7)?;
+            run_until(&mut cluster, now + seed % 7)?;
         }
-        finish(cluster)?;
+        recover_and_check(cluster)?;
     }
     Ok(())
 }
 
 /// Past bug: a follower that became the only member waited for messages and never ticked, so it never campaigned.
 #[test]
-fn the_last_member_becomes_the_leader() -> Done {
-    let mut cluster = settled(SETTINGS, 2)?;
+fn the_last_member_becomes_the_leader() -> TestResult {
+    let mut cluster = settled_cluster(SETTINGS, 2)?;
     let leads = leader(&cluster);
     let (gone, left) = (cluster.members[leads].id, 1 - leads);
-    remove(&mut cluster, leads, gone)?;
+    remove_member(&mut cluster, leads, gone)?;
     let now = cluster.now;
-    steps(&mut cluster, now + 3_000)?;
+    run_until(&mut cluster, now + 3_000)?;
     assert!(cluster.members[leads].core.is_none(), "it is gone:\n{}", cluster.describe());
     assert!(cluster.members[left].leads(), "it leads:\n{}", cluster.describe());
     put(&mut cluster, 0, left)?;
-    finish(cluster)
+    recover_and_check(cluster)
 }
 
 /// One of two members is removed. A slow command follows the removal, and the remaining member defers it until its
 /// messages are sent. The removed member applies everything, and acknowledges a write that follows the slow command.
-pub fn remove_one_of_two(seed: u64, bug: Option<InjectedBug>) -> Done {
-    let mut cluster = with_bug(Settings { seed, max_applied_bytes: 1, ..SETTINGS }, 2, bug)?;
+pub fn remove_one_of_two(seed: u64, bug: Option<InjectedBug>) -> TestResult {
+    let mut cluster = cluster_with_bug(Settings { seed, max_applied_bytes: 1, ..SETTINGS }, 2, bug)?;
     let left = leader(&cluster);
     let [id, gone] = [left, 1 - left].map(|n| cluster.members[n].id);
-    remove(&mut cluster, left, gone)?;
+    remove_member(&mut cluster, left, gone)?;
     let input = cluster.clients[0].submit(cluster.now, id, deletion(Keys::all()));
-    cluster.input(left, input)?;
+    cluster.send_input(left, input)?;
     put(&mut cluster, 1, 1 - left)?;
     let waits = cluster.now + 40;
     while cluster.now < waits + 100 {
@@ -305,28 +305,28 @@ pub fn remove_one_of_two(seed: u64, bug: Option<InjectedBug>) -> Done {
         }
         // Keep proposing, so that it always has messages to send when it continues.
         if let Some(core) = &mut cluster.members[left].core {
-            core.take(Input::Propose(no_op_proposal())).map_err(|e| format!("{e:#}"))?;
+            core.handle_input(Input::Propose(no_op_proposal())).map_err(|e| format!("{e:#}"))?;
         }
         if cluster.clients[3].is_idle() {
             let shared = cluster.members[left].shared.clone();
-            let (asked, read) = cluster.clients[3].newest(cluster.now, id, &shared, Keys::all(), At::Latest);
+            let (asked, read) = cluster.clients[3].read_latest(cluster.now, id, &shared, Keys::all(), At::Latest);
             cluster.history.operations.extend(read);
-            asked.map_or(Ok(()), |input| cluster.input(left, input))?;
+            asked.map_or(Ok(()), |input| cluster.send_input(left, input))?;
         }
     }
-    finish(cluster)
+    recover_and_check(cluster)
 }
 
 /// Past bug: the remaining member served local reads before it had applied a write that the removed one had
 /// acknowledged.
 #[test]
-fn the_last_member_has_applied_all_acknowledged_writes() -> Done {
+fn the_last_member_has_applied_all_acknowledged_writes() -> TestResult {
     (0..100).try_for_each(|seed| remove_one_of_two(seed, None))
 }
 
 /// Checks that each entry is stored together with the commit index from before it.
-pub fn committed_one_by_one(bug: Option<InjectedBug>) -> Done {
-    let mut cluster = with_bug(SETTINGS, 3, bug)?;
+pub fn check_commit_index_stored(bug: Option<InjectedBug>) -> TestResult {
+    let mut cluster = cluster_with_bug(SETTINGS, 3, bug)?;
     for _ in 0..5 {
         let leads = leader(&cluster);
         let before = cluster.members[leads].shared.state.read().applied.index;
@@ -334,26 +334,26 @@ pub fn committed_one_by_one(bug: Option<InjectedBug>) -> Done {
         cluster.recover()?;
         // Entries are applied before they are durable.
         let now = cluster.now;
-        steps(&mut cluster, now + 200)?;
+        run_until(&mut cluster, now + 200)?;
         for member in &cluster.members {
-            let kept = member.disk.committed();
+            let kept = member.disk.durable_commit_index();
             if kept < before {
                 return Err(format!("member {} keeps {kept}, {before} was committed before", member.id));
             }
         }
     }
-    finish(cluster)
+    recover_and_check(cluster)
 }
 
 /// Past bug: the commit index was written only if it changed together with a new entry. A member that lost it reverted
 /// to earlier configurations, and could be elected by removed members.
 #[test]
-fn an_entry_is_persisted_with_the_commit_index() -> Done {
-    committed_one_by_one(None)
+fn an_entry_is_persisted_with_the_commit_index() -> TestResult {
+    check_commit_index_stored(None)
 }
 
 /// Returns an empty member that has received snapshots which end at these indexes.
-fn snapshots_arrive(ends: &[u64]) -> Result<Member, String> {
+fn member_after_snapshots(ends: &[u64]) -> Result<Member, String> {
     let mut member = Member::new(10, State { cluster_id: CLUSTER_ID, ..State::default() }, 0, None);
     let mut rng = Rng::new(1);
     member.start(0, SETTINGS, &mut rng)?;
@@ -361,22 +361,22 @@ fn snapshots_arrive(ends: &[u64]) -> Result<Member, String> {
     for end in ends {
         let conf = ConfState { voters: vec![1, 10], ..ConfState::default() };
         let state = State { conf, applied: EntryId { index: *end, term: 2 }, ..State::default() };
-        let conf_state = Some(conf_state_of(&state.head()));
+        let conf_state = Some(conf_state_of(&state.checkpoint_header()));
         let metadata = Some(SnapshotMetadata { conf_state, index: *end, term: 2 });
         let snapshot = Some(Snapshot { metadata, ..Snapshot::default() });
         let mut message = Message { from: 1, to: 10, term: 2, snapshot, ..Message::default() };
         message.set_msg_type(MessageType::MsgSnapshot);
-        core.take(Input::Snapshot(message, state.into())).map_err(|e| format!("{e:#}"))?;
+        core.handle_input(Input::Snapshot(message, state.into())).map_err(|e| format!("{e:#}"))?;
     }
-    core.drive().map_err(|e| format!("{e:#}"))?;
+    core.process_inputs().map_err(|e| format!("{e:#}"))?;
     Ok(member)
 }
 
 /// Past bug: of two snapshots, only the last to arrive was kept, which need not be the one that Raft accepted.
 #[test]
-fn of_two_snapshots_the_newer_is_installed() -> Done {
+fn of_two_snapshots_the_newer_is_installed() -> TestResult {
     for ends in [[50, 60], [60, 50], [60, 60]] {
-        let member = snapshots_arrive(&ends)?;
+        let member = member_after_snapshots(&ends)?;
         assert_eq!(member.shared.state.read().applied.index, 60, "{ends:?}");
     }
     Ok(())
@@ -385,49 +385,50 @@ fn of_two_snapshots_the_newer_is_installed() -> Done {
 /// Past bug: an election timeout or `MsgTimeoutNow` between saving a snapshot and resetting the WAL made Raft look for
 /// entries that the snapshot had replaced.
 #[test]
-fn no_election_before_a_snapshot_is_applied() -> Done {
-    let mut member = snapshots_arrive(&[60])?;
+fn no_election_before_a_snapshot_is_applied() -> TestResult {
+    let mut member = member_after_snapshots(&[60])?;
     let core = member.core.as_mut().expect("started");
     let said = |e: anyhow::Error| format!("{e:#}");
     for job in std::mem::take(&mut core.effects).jobs {
-        core.take(Input::Checkpointed(raftlog::EntryId { index: job.head.applied_index, term: 2 })).map_err(said)?;
+        core.handle_input(Input::Checkpointed(raftlog::EntryId { index: job.head.applied_index, term: 2 }))
+            .map_err(said)?;
     }
     let mut message = Message { from: 1, to: 10, term: 2, ..Message::default() };
     message.set_msg_type(MessageType::MsgTimeoutNow);
-    core.take(Input::Messages(vec![message])).map_err(said)?;
+    core.handle_input(Input::Messages(vec![message])).map_err(said)?;
     for _ in 0..50 {
         core.tick();
-        core.drive().map_err(said)?;
+        core.process_inputs().map_err(said)?;
     }
     assert_eq!(core.node.raft.state, raft::StateRole::Follower);
     let number = core.durability.last_submitted();
-    core.take(Input::Persisted { number }).map_err(said)?;
-    core.drive().map_err(said)?;
+    core.handle_input(Input::Persisted { number }).map_err(said)?;
+    core.process_inputs().map_err(said)?;
     assert_eq!(core.node.raft.raft_log.applied, 60);
     Ok(())
 }
 
 /// Past bug: writes during a leadership transfer failed with "no leader" or "leader changed".
 #[test]
-fn a_leadership_transfer_fails_no_write() -> Done {
+fn a_leadership_transfer_fails_no_write() -> TestResult {
     for seed in 0..20 {
-        let mut cluster = settled(Settings { seed, ..SETTINGS }, 3)?;
+        let mut cluster = settled_cluster(Settings { seed, ..SETTINGS }, 3)?;
         for turn in 0..4 {
             let leads = leader(&cluster);
             for client in 0..3 {
                 put(&mut cluster, client, client)?;
                 let now = cluster.now;
-                steps(&mut cluster, now + (seed + turn) % 4)?;
+                run_until(&mut cluster, now + (seed + turn) % 4)?;
                 if client == 0 {
                     let to = cluster.members[(leads + 1) % 3].id;
-                    cluster.input(leads, Input::TransferLeader(to))?;
+                    cluster.send_input(leads, Input::TransferLeader(to))?;
                 }
             }
             cluster.recover()?;
         }
         let refused = cluster.history.operations.iter().find(|o| !matches!(o.outcome, Outcome::Answered { .. }));
         assert!(refused.is_none(), "seed {seed}: {refused:?}");
-        finish(cluster)?;
+        recover_and_check(cluster)?;
     }
     Ok(())
 }

@@ -10,7 +10,7 @@ use super::member::Member;
 use crate::state::State;
 
 #[derive(Default)]
-pub struct Checks {
+pub struct InvariantChecker {
     /// The leader of each term.
     leaders: BTreeMap<u64, u64>,
     /// The term, the revision and a digest of the state after each entry.
@@ -46,17 +46,17 @@ impl Voters {
     }
 }
 
-impl Checks {
-    pub fn elections(&self) -> usize {
+impl InvariantChecker {
+    pub fn election_count(&self) -> usize {
         self.leaders.len()
     }
 
-    pub fn entries(&self) -> u64 {
+    pub fn last_applied_index(&self) -> u64 {
         self.applied.last_key_value().map_or(0, |(index, _)| *index)
     }
 
     /// Checks that there is one leader per term and one state per entry, and that successive configurations overlap.
-    pub fn member(&mut self, member: &mut Member) -> Result<(), String> {
+    pub fn check_member(&mut self, member: &mut Member) -> Result<(), String> {
         let id = member.id;
         if member.leads() {
             let known = *self.leaders.entry(member.term()).or_insert(id);
@@ -77,10 +77,10 @@ impl Checks {
                 "member {id} is at {seen:?} (term, revision, digest) behind entry {index}, another was at {known:?}"
             ));
         }
-        if state.conf.voters.is_empty() { Ok(()) } else { self.conf(index, Voters::of(&state.conf)) }
+        if state.conf.voters.is_empty() { Ok(()) } else { self.check_quorum_overlap(index, Voters::of(&state.conf)) }
     }
 
-    fn conf(&mut self, index: u64, voters: Voters) -> Result<(), String> {
+    fn check_quorum_overlap(&mut self, index: u64, voters: Voters) -> Result<(), String> {
         let before = self.confs.range(..=index).next_back().map(|(_, known)| known.clone());
         if before.as_ref() == Some(&voters) {
             return Ok(());
@@ -104,7 +104,7 @@ impl Checks {
             return Ok(());
         }
         let Ok(term) = core.node.raft.raft_log.term(index) else { return Ok(()) };
-        let holds = |id: u64| members.iter().any(|m| m.id == id && m.disk.holds(index, term));
+        let holds = |id: u64| members.iter().any(|m| m.id == id && m.disk.has_durable_entry(index, term));
         if !confs.iter().any(|conf| Voters::of(conf).is_quorum(holds)) {
             let holding: Vec<u64> = members.iter().map(|m| m.id).filter(|id| holds(*id)).collect();
             return Err(format!(
@@ -119,9 +119,9 @@ impl Checks {
 }
 
 /// Checks that a vote or an acknowledgment is sent only after it is durable.
-pub fn sent_after_sync(disk: &Disk, message: &Message) -> Result<(), String> {
+pub fn check_sent_after_sync(disk: &Disk, message: &Message) -> Result<(), String> {
     let (from, term) = (message.from, message.term);
-    let (durable_term, vote) = disk.voted();
+    let (durable_term, vote) = disk.durable_vote();
     // With a later term on disk, it can never vote in this term again.
     let voted = |whom: u64| durable_term > term || (durable_term, vote) == (term, whom);
     let kept = match message.msg_type() {

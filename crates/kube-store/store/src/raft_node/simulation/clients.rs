@@ -22,7 +22,7 @@ use crate::raft_node::input::Input;
 use crate::shared::SharedState;
 use crate::state::Outcome;
 
-const KEYS: u64 = 6;
+const KEY_COUNT: u64 = 6;
 /// After this many milliseconds, a client gives up and records the outcome as unknown.
 const TIMEOUT: u64 = 3_000;
 /// The longest pause between two operations of a client, in milliseconds.
@@ -30,18 +30,18 @@ const MAX_THINK_TIME: u64 = 40;
 /// The TTLs in seconds. They are chosen so that some leases expire, some are kept alive, and some outlast the run.
 const LEASE_TTLS: [i64; 3] = [1, 2, 86_400];
 
-enum Waiting {
+enum AwaitedResponse {
     Write(oneshot::Receiver<ProposalResult>),
     /// A read at the latest revision, or at one that the client has seen.
     Read(oneshot::Receiver<()>, Keys, At),
     Renewal(oneshot::Receiver<()>, i64),
 }
 
-struct Pending {
+struct PendingRequest {
     member: u64,
     call: u64,
     request: Request,
-    waiting: Waiting,
+    waiting: AwaitedResponse,
 }
 
 /// One client, with one operation at a time.
@@ -52,7 +52,7 @@ pub struct Client {
     granted: Vec<i64>,
     seen: Vec<(Bytes, i64)>,
     newest: i64,
-    pending: Option<Pending>,
+    pending: Option<PendingRequest>,
     pub next_at: u64,
     /// The members that have served this client as the sole member.
     sole_members: BTreeSet<u64>,
@@ -64,10 +64,10 @@ fn key(n: u32) -> Bytes {
 }
 
 fn any_key(rng: &mut Rng) -> Bytes {
-    key(u32::try_from(rng.within(0..KEYS)).expect("a few keys"))
+    key(u32::try_from(rng.within(0..KEY_COUNT)).expect("a few keys"))
 }
 
-pub fn permit() -> OwnedSemaphorePermit {
+pub fn dummy_permit() -> OwnedSemaphorePermit {
     Arc::new(Semaphore::new(1)).try_acquire_owned().expect("a permit of its own")
 }
 
@@ -149,17 +149,17 @@ impl Client {
     }
 
     /// Handles a crash of the member that has the pending request, whose response may be lost.
-    pub fn lose(&mut self, now: u64, member: u64) -> Option<Operation> {
+    pub fn on_member_crash(&mut self, now: u64, member: u64) -> Option<Operation> {
         let pending = self.pending.take_if(|pending| pending.member == member)?;
-        Some(self.end(now, pending, ClientOutcome::Unknown))
+        Some(self.complete_operation(now, pending, ClientOutcome::Unknown))
     }
 
-    fn value(&mut self) -> Bytes {
+    fn next_value(&mut self) -> Bytes {
         self.values += 1;
         Bytes::from(format!("c{}-{}", self.number, self.values))
     }
 
-    fn keys(rng: &mut Rng) -> Keys {
+    fn random_keys(rng: &mut Rng) -> Keys {
         if rng.percent(30) { Keys::all() } else { Keys::One(any_key(rng)) }
     }
 
@@ -177,29 +177,29 @@ impl Client {
             7..=10 => self.compare_and_swap(rng),
             11 => self.put_two_keys(rng),
             12 => Self::delete(rng),
-            14 if rng.percent(70) => self.lease(rng),
+            14 if rng.percent(70) => self.grant_or_revoke(rng),
             13 | 14 => match rng.pick(&self.granted) {
-                Some(id) => return self.renewal(now, member, shared, id),
-                None => self.lease(rng),
+                Some(id) => return self.start_renewal(now, member, shared, id),
+                None => self.grant_or_revoke(rng),
             },
             15 if rng.percent(30) && self.newest > 2 => self.compact(rng),
             15 | 16 => {
-                let keys = Self::keys(rng);
+                let keys = Self::random_keys(rng);
                 let outcome = read(shared, &keys, At::Serializable);
                 let request = Request::Range(Range { keys, limit: 0 }, At::Serializable);
                 return (None, Some(Operation { client: self.number, call: now, ret: now, request, outcome }));
             }
             17 if self.newest > 2 => {
                 let at = At::Revision(i64::try_from(rng.within(2..self.newest.unsigned_abs() + 1)).unwrap_or(2));
-                return self.newest(now, member, shared, Self::keys(rng), at);
+                return self.read_latest(now, member, shared, Self::random_keys(rng), at);
             }
-            _ => return self.newest(now, member, shared, Self::keys(rng), At::Latest),
+            _ => return self.read_latest(now, member, shared, Self::random_keys(rng), At::Latest),
         };
         (Some(self.submit(now, member, (request, op))), None)
     }
 
     /// Reads as the KV service does, where a sole member needs no ReadIndex.
-    pub fn newest(
+    pub fn read_latest(
         &mut self,
         now: u64,
         member: u64,
@@ -210,7 +210,7 @@ impl Client {
         let was_sole_member =
             self.bug == Some(InjectedBug::SkipReadIndexAfterJoin) && self.sole_members.contains(&member);
         if !shared.status.can_skip_read_index() && !was_sole_member {
-            return (Some(self.linearizable(now, member, keys, at)), None);
+            return (Some(self.linearizable_read(now, member, keys, at)), None);
         }
         self.sole_members.insert(member);
         let outcome = read(shared, &keys, at);
@@ -218,18 +218,19 @@ impl Client {
         (None, Some(Operation { client: self.number, call: now, ret: now, request, outcome }))
     }
 
-    pub fn linearizable(&mut self, now: u64, member: u64, keys: Keys, at: At) -> Input {
+    pub fn linearizable_read(&mut self, now: u64, member: u64, keys: Keys, at: At) -> Input {
         let (ready, is_ready) = oneshot::channel();
         let request = Request::Range(Range { keys: keys.clone(), limit: 0 }, at);
-        self.pending = Some(Pending { member, call: now, request, waiting: Waiting::Read(is_ready, keys, at) });
+        self.pending =
+            Some(PendingRequest { member, call: now, request, waiting: AwaitedResponse::Read(is_ready, keys, at) });
         Input::Read(ready)
     }
 
     /// Submits a given put, delete or compaction, for a directed scenario.
     pub fn submit(&mut self, now: u64, member: u64, (request, op): (Request, Op)) -> Input {
         let (answer, answered) = oneshot::channel();
-        self.pending = Some(Pending { member, call: now, request, waiting: Waiting::Write(answered) });
-        Input::Propose(Proposal { op, required_term: None, answer, _permit: permit() })
+        self.pending = Some(PendingRequest { member, call: now, request, waiting: AwaitedResponse::Write(answered) });
+        Input::Propose(Proposal { op, required_term: None, answer, _permit: dummy_permit() })
     }
 
     fn compact(&mut self, rng: &mut Rng) -> (Request, Op) {
@@ -244,7 +245,7 @@ impl Client {
         compaction(self.newest)
     }
 
-    fn lease(&mut self, rng: &mut Rng) -> (Request, Op) {
+    fn grant_or_revoke(&mut self, rng: &mut Rng) -> (Request, Op) {
         match rng.pick(&self.granted).filter(|_| rng.percent(50)) {
             Some(id) => {
                 self.granted.retain(|known| *known != id);
@@ -266,7 +267,7 @@ impl Client {
     }
 
     /// Renews a lease as a leader does: a ReadIndex, and then the renewal.
-    pub fn renewal(
+    pub fn start_renewal(
         &mut self,
         now: u64,
         member: u64,
@@ -281,14 +282,15 @@ impl Client {
         }
         let (ready, is_ready) = oneshot::channel();
         let request = Request::LeaseKeepAlive { id };
-        self.pending = Some(Pending { member, call: now, request, waiting: Waiting::Renewal(is_ready, id) });
+        self.pending =
+            Some(PendingRequest { member, call: now, request, waiting: AwaitedResponse::Renewal(is_ready, id) });
         (Some(Input::Read(ready)), None)
     }
 
     /// Writes two keys in one transaction, which no reader may see partly applied.
     fn put_two_keys(&mut self, rng: &mut Rng) -> (Request, Op) {
         use pb::request_op::Request as Inner;
-        let puts = [(key(0), self.value()), (key(1 + u32::from(rng.percent(50))), self.value())];
+        let puts = [(key(0), self.next_value()), (key(1 + u32::from(rng.percent(50))), self.next_value())];
         let wire = |(key, value): &(Bytes, Bytes)| {
             let put = pb::PutRequest { key: key.clone(), value: value.clone(), ..Default::default() };
             pb::RequestOp { request: Some(Inner::RequestPut(put)) }
@@ -306,7 +308,7 @@ impl Client {
     }
 
     pub fn put_with_lease(&mut self, lease: i64, rng: &mut Rng) -> (Request, Op) {
-        let (key, value) = (any_key(rng), self.value());
+        let (key, value) = (any_key(rng), self.next_value());
         let op = Op::Put(pb::PutRequest { key: key.clone(), value: value.clone(), lease, ..Default::default() });
         (Request::Put(Put { key, value, lease, prev_kv: false }), op)
     }
@@ -321,7 +323,7 @@ impl Client {
         use pb::request_op::Request as Inner;
         let key = any_key(rng);
         let at = self.seen.iter().find(|(known, _)| *known == key).map_or(0, |(_, at)| *at);
-        let value = self.value();
+        let value = self.next_value();
         let compare = pb::Compare {
             result: CompareResult::Equal.into(),
             target: CompareTarget::Mod.into(),
@@ -349,18 +351,18 @@ impl Client {
     pub fn poll(&mut self, now: u64, shared: impl Fn(u64) -> Option<Arc<SharedState>>) -> Option<Operation> {
         let pending = self.pending.as_mut()?;
         let client_outcome = match &mut pending.waiting {
-            Waiting::Write(answered) => match answered.try_recv() {
+            AwaitedResponse::Write(answered) => match answered.try_recv() {
                 Ok(Ok(outcome)) => Some(self::client_outcome(outcome)),
-                Ok(Err(refusal)) if is_final(refusal) => Some(ClientOutcome::Refused(refusal.to_string())),
+                Ok(Err(refusal)) if is_never_applied(refusal) => Some(ClientOutcome::Refused(refusal.to_string())),
                 Ok(Err(_)) | Err(oneshot::error::TryRecvError::Closed) => Some(ClientOutcome::Unknown),
                 Err(oneshot::error::TryRecvError::Empty) => None,
             },
-            Waiting::Read(ready, keys, at) => match ready.try_recv() {
+            AwaitedResponse::Read(ready, keys, at) => match ready.try_recv() {
                 Err(oneshot::error::TryRecvError::Empty) if self.bug != Some(InjectedBug::ReadWithoutIndex) => None,
                 Err(oneshot::error::TryRecvError::Closed) => Some(ClientOutcome::Unknown),
                 _ => Some(shared(pending.member).map_or(ClientOutcome::Unknown, |shared| read(&shared, keys, *at))),
             },
-            Waiting::Renewal(ready, id) => match ready.try_recv() {
+            AwaitedResponse::Renewal(ready, id) => match ready.try_recv() {
                 Err(oneshot::error::TryRecvError::Empty) => None,
                 Err(oneshot::error::TryRecvError::Closed) => Some(ClientOutcome::Unknown),
                 Ok(()) => Some(shared(pending.member).map_or(ClientOutcome::Unknown, |shared| renewed(&shared, *id))),
@@ -369,11 +371,11 @@ impl Client {
         let client_outcome =
             client_outcome.or_else(|| (now > pending.call + TIMEOUT).then_some(ClientOutcome::Unknown))?;
         let pending = self.pending.take()?;
-        Some(self.end(now, pending, client_outcome))
+        Some(self.complete_operation(now, pending, client_outcome))
     }
 
-    fn end(&mut self, now: u64, pending: Pending, outcome: ClientOutcome) -> Operation {
-        let Pending { call, request, .. } = pending;
+    fn complete_operation(&mut self, now: u64, pending: PendingRequest, outcome: ClientOutcome) -> Operation {
+        let PendingRequest { call, request, .. } = pending;
         let operation = Operation { client: self.number, call, ret: now, request, outcome };
         self.record_outcome(&operation);
         operation
@@ -431,12 +433,12 @@ fn compaction(revision: i64) -> (Request, Op) {
     (Request::Compact { revision }, Op::Compaction(pb::CompactionRequest { revision, physical: false }))
 }
 
-fn done(revision: i64) -> ClientOutcome {
+fn success_outcome(revision: i64) -> ClientOutcome {
     ClientOutcome::Answered { revision, answer: Answer::Done }
 }
 
 /// Returns whether the error guarantees that the request was not applied and never will be.
-fn is_final(refusal: RequestError) -> bool {
+fn is_never_applied(refusal: RequestError) -> bool {
     use RequestError::{Compacted, FutureRevision, LeaseExists, LeaseNotFound, NoLeader};
     matches!(refusal, Compacted | FutureRevision | LeaseExists | LeaseNotFound | NoLeader)
 }
@@ -466,9 +468,9 @@ fn client_outcome(outcome: Outcome) -> ClientOutcome {
                 answer: Answer::Txn { succeeded: r.succeeded, answers },
             }
         }
-        Outcome::LeaseGrant(r) => done(revision(&r.header)),
-        Outcome::LeaseRevoke(r) => done(revision(&r.header)),
-        Outcome::Compaction(r) => done(revision(&r.header)),
+        Outcome::LeaseGrant(r) => success_outcome(revision(&r.header)),
+        Outcome::LeaseRevoke(r) => success_outcome(revision(&r.header)),
+        Outcome::Compaction(r) => success_outcome(revision(&r.header)),
         other => unreachable!("no client asks for {other:?}"),
     }
 }

@@ -9,7 +9,7 @@ use history::History;
 use raft::StateRole;
 use raft::prelude::{Message, MessageType};
 
-use super::checks::{self, Checks};
+use super::checks::{self, InvariantChecker};
 use super::clients::Client;
 use super::injected_bug::InjectedBug;
 use super::member::{Member, REMOVED_GRACE, Settings};
@@ -32,10 +32,10 @@ const CLIENTS: u32 = 4;
 const WATCHERS: u32 = 3;
 /// How long faults are injected, and how long the cluster may then take to recover.
 const FAULT_PERIOD: u64 = 6_000;
-const RECOVERY: u64 = 30_000;
+const RECOVERY_TIMEOUT_MS: u64 = 30_000;
 /// A member crashes once in this many steps. Steps that occur often and those that are rare have different odds.
-const FREQUENT_STEP_ODDS: u64 = 4_000;
-const RARE_STEP_ODDS: u64 = 25;
+const FREQUENT_STEP_CRASH_ODDS: u64 = 4_000;
+const RARE_STEP_CRASH_ODDS: u64 = 25;
 /// The time that messages take to leave before a slow command is applied.
 const SEND_DELAY: Range<u64> = 1..30;
 
@@ -48,7 +48,7 @@ pub struct Cluster {
     pub clients: Vec<Client>,
     watchers: Vec<Watcher>,
     pub history: History,
-    pub checks: Checks,
+    pub checks: InvariantChecker,
     /// Whether internal invariants are checked too, and not only what clients observe.
     pub checks_internals: bool,
     pub operator: Operator,
@@ -111,7 +111,7 @@ impl Cluster {
             clients: (0..CLIENTS).map(|n| Client::new(n, bug)).collect(),
             watchers: Vec::new(),
             history: History { ticks_per_second: 1_000, ..History::default() },
-            checks: Checks::default(),
+            checks: InvariantChecker::default(),
             checks_internals: true,
             operator: Operator::new(u64::MAX),
             faulty: false,
@@ -145,10 +145,10 @@ impl Cluster {
             }
         }
         while !self.is_settled() {
-            if self.now > now + RECOVERY {
+            if self.now > now + RECOVERY_TIMEOUT_MS {
                 return Err(format!("the cluster does not recover:\n{}", self.describe()));
             }
-            if self.now > now + RECOVERY / 2 {
+            if self.now > now + RECOVERY_TIMEOUT_MS / 2 {
                 self.restart_removed();
             }
             self.step()?;
@@ -174,9 +174,9 @@ impl Cluster {
         self.now = self.next_event().max(self.now + 1);
         self.set_lease_clocks();
         if self.faulty && self.next_fault <= self.now {
-            self.fault()?;
+            self.inject_fault()?;
         }
-        while let Some(packet) = self.network.arrived(self.now) {
+        while let Some(packet) = self.network.pop_arrived(self.now) {
             self.deliver(packet)?;
         }
         for announced in self.network.take_lost_snapshots() {
@@ -187,8 +187,8 @@ impl Cluster {
         }
         self.poll_clients();
         self.send_request()?;
-        self.operate()?;
-        self.watch();
+        self.step_operator()?;
+        self.poll_watchers();
         Ok(())
     }
 
@@ -231,14 +231,14 @@ impl Cluster {
                 if append && self.bug == Some(InjectedBug::ApplyUncommitted) {
                     message.commit = message.entries.last().map_or(message.commit, |entry| entry.index);
                 }
-                self.input(n, Input::Messages(vec![message]))
+                self.send_input(n, Input::Messages(vec![message]))
             }
             Packet::Snapshot(outgoing) => {
                 let captured = &outgoing.captured;
                 let records = captured.records.iter().map(|(at, kv)| (*at, mvcc::KeyValue::clone(&kv.load())));
                 let state = State::restore(captured.head.clone(), records).map_err(|e| e.to_string())?;
                 self.stats.count("snapshots");
-                self.input(n, Input::Snapshot(outgoing.message.clone(), state.into()))?;
+                self.send_input(n, Input::Snapshot(outgoing.message.clone(), state.into()))?;
                 self.report_snapshot(&outgoing.message, true)
             }
         }
@@ -246,23 +246,25 @@ impl Cluster {
 
     fn report_snapshot(&mut self, announced: &Message, arrived: bool) -> Result<(), String> {
         match self.position(announced.from) {
-            Some(sender) => self.input(sender, Input::SnapshotSent { to: announced.to, term: announced.term, arrived }),
+            Some(sender) => {
+                self.send_input(sender, Input::SnapshotSent { to: announced.to, term: announced.term, arrived })
+            }
             None => Ok(()),
         }
     }
 
     /// Passes an input to a member, which is driven at once, or a little later together with other inputs.
-    pub fn input(&mut self, n: usize, input: Input) -> Result<(), String> {
+    pub fn send_input(&mut self, n: usize, input: Input) -> Result<(), String> {
         let member = &mut self.members[n];
         let Some(core) = &mut member.core else { return Ok(()) };
-        core.take(input).map_err(|e| format!("{e:#}"))?;
+        core.handle_input(input).map_err(|e| format!("{e:#}"))?;
         let busy = self.faulty && self.rng.percent(30);
         if busy {
             let at = self.now + self.rng.within(1..4);
             member.drive_at = Some(member.drive_at.unwrap_or(at).min(at));
             return Ok(());
         }
-        self.drive(n)
+        self.drive_member(n)
     }
 
     fn run_timers(&mut self, n: usize) -> Result<(), String> {
@@ -280,7 +282,7 @@ impl Cluster {
             return Ok(());
         }
         if member.stop_at.take_if(|at| *at <= now).is_some() {
-            self.input(n, Input::Stop)?;
+            self.send_input(n, Input::Stop)?;
         }
         // A resumed member may check for expired leases before it reads its queued messages.
         self.expire_leases(n)?;
@@ -292,7 +294,7 @@ impl Cluster {
         let member = &mut self.members[n];
         let ticked = member.tick(now);
         if member.drive_at.is_some_and(|at| at <= now) || ticked {
-            self.drive(n)?;
+            self.drive_member(n)?;
         }
         Ok(())
     }
@@ -312,15 +314,15 @@ impl Cluster {
         }
         if member.full_until > self.now {
             self.stats.count("disks full");
-            return self.fail(n, "no space left on device");
+            return self.fail_disk(n, "no space left on device");
         }
         let synced = member.disk.finish_sync();
-        if self.crashes(n, "crash: synced, nobody knows yet", FREQUENT_STEP_ODDS / 4) {
+        if self.maybe_crash(n, "crash: synced, nobody knows yet", FREQUENT_STEP_CRASH_ODDS / 4) {
             return Ok(());
         }
         self.begin_sync(n);
         match synced {
-            Some(number) => self.input(n, Input::Persisted { number }),
+            Some(number) => self.send_input(n, Input::Persisted { number }),
             None => Ok(()),
         }
     }
@@ -341,25 +343,25 @@ impl Cluster {
         }
         if member.full_until > self.now {
             self.stats.count("disks full");
-            return self.fail(n, "the checkpoint cannot be written");
+            return self.fail_disk(n, "the checkpoint cannot be written");
         }
-        if self.crashes(n, "crash: in a checkpoint", RARE_STEP_ODDS) {
+        if self.maybe_crash(n, "crash: in a checkpoint", RARE_STEP_CRASH_ODDS) {
             return Ok(());
         }
         let saved = self.members[n].disk.finish_checkpoint();
-        if self.crashes(n, "crash: checkpoint saved, log not cut", RARE_STEP_ODDS) {
+        if self.maybe_crash(n, "crash: checkpoint saved, log not cut", RARE_STEP_CRASH_ODDS) {
             return Ok(());
         }
         match saved {
-            Some(entry_id) => self.input(n, Input::Checkpointed(entry_id)),
+            Some(entry_id) => self.send_input(n, Input::Checkpointed(entry_id)),
             None => Ok(()),
         }
     }
 
     /// Reports a disk error to the core, checks that it fails, and crashes the member.
-    fn fail(&mut self, n: usize, why: &'static str) -> Result<(), String> {
+    fn fail_disk(&mut self, n: usize, why: &'static str) -> Result<(), String> {
         let Some(core) = &mut self.members[n].core else { return Ok(()) };
-        if core.take(Input::Failed(anyhow::anyhow!(why))).is_ok() {
+        if core.handle_input(Input::Failed(anyhow::anyhow!(why))).is_ok() {
             return Err(format!("a member goes on although {why}"));
         }
         self.crash(n);
@@ -375,13 +377,13 @@ impl Cluster {
         for client in &mut self.clients {
             // A response that was already produced may or may not have been sent.
             if self.rng.percent(50) {
-                self.history.operations.extend(client.lose(self.now, id));
+                self.history.operations.extend(client.on_member_crash(self.now, id));
             }
         }
     }
 
     /// Returns whether the member crashed.
-    fn crashes(&mut self, n: usize, place: &'static str, odds: u64) -> bool {
+    fn maybe_crash(&mut self, n: usize, place: &'static str, odds: u64) -> bool {
         let crashes = self.faulty && self.rng.one_in(odds);
         if crashes {
             self.stats.count(place);
@@ -398,7 +400,7 @@ impl Cluster {
         self.crash(n);
     }
 
-    pub fn drive(&mut self, n: usize) -> Result<(), String> {
+    pub fn drive_member(&mut self, n: usize) -> Result<(), String> {
         let member = &mut self.members[n];
         if member.sends_until > self.now {
             member.drive_at = Some(member.sends_until);
@@ -408,18 +410,18 @@ impl Cluster {
         let Some(core) = &mut member.core else { return Ok(()) };
         let before = self.checks_internals.then(|| core.node.raft.prs().conf().to_conf_state());
         if self.bug == Some(InjectedBug::ProposeTwice) {
-            core.proposals.retry_before(core.node.raft.term);
+            core.proposals.retry_earlier_terms(core.node.raft.term);
         }
-        let done = core.drive().map_err(|e| format!("member {}: {e:#}", member.id))?;
+        let done = core.process_inputs().map_err(|e| format!("member {}: {e:#}", member.id))?;
         self.stats.add("log too far ahead", u64::from(core.is_log_full()));
         self.stats.add("checkpoints too far behind", u64::from(core.checkpoints.is_behind()));
         let mut effects = std::mem::take(&mut core.effects);
-        if core.has_deferred() {
+        if core.has_deferred_entries() {
             member.sends_until = self.now + self.rng.within(SEND_DELAY);
             member.drive_at = Some(member.sends_until);
         }
         if self.bug == Some(InjectedBug::RenewBeforeApply) {
-            member.shared.lessor.set_behind(false);
+            member.shared.lessor.set_has_unapplied(false);
         }
         if self.bug == Some(InjectedBug::SkipReadIndexBeforeApply) {
             let of_this_term = member.shared.state.read().applied.term == core.node.raft.term;
@@ -427,12 +429,12 @@ impl Cluster {
             member.shared.status.set_can_skip_read_index(is_sole_leader && of_this_term);
         }
         if self.bug == Some(InjectedBug::SendBeforeSync) {
-            effects.messages.extend(core.durability.drain_held());
+            effects.messages.extend(core.durability.drain_held_messages());
         }
         let after = before.as_ref().map(|_| core.node.raft.prs().conf().to_conf_state());
-        member.fix_timeout(self.settings);
-        self.checks.member(&mut self.members[n])?;
-        let leading = self.members[n].leading();
+        member.seed_election_timeout(self.settings);
+        self.checks.check_member(&mut self.members[n])?;
+        let leading = self.members[n].leader_term_and_commit();
         let last_leader_state = std::mem::replace(&mut self.members[n].last_leader_state, leading);
         let commit_advanced = last_leader_state
             .zip(leading)
@@ -441,12 +443,12 @@ impl Cluster {
             self.checks.committed(&self.members[n], &self.members, [before, after])?;
         }
         self.execute_effects(n, effects)?;
-        if done { self.end(n) } else { Ok(()) }
+        if done { self.finish_shutdown(n) } else { Ok(()) }
     }
 
     /// Executes effects in the same order as the real node. The member may crash between any two steps.
     fn execute_effects(&mut self, n: usize, effects: Effects) -> Result<(), String> {
-        if self.crashes(n, "crash: decided and applied, nothing sent", FREQUENT_STEP_ODDS) {
+        if self.maybe_crash(n, "crash: decided and applied, nothing sent", FREQUENT_STEP_CRASH_ODDS) {
             return Ok(());
         }
         if let Some(members) = effects.members {
@@ -454,10 +456,10 @@ impl Cluster {
         }
         for message in effects.messages {
             if self.checks_internals {
-                checks::sent_after_sync(&self.members[n].disk, &message)?;
+                checks::check_sent_after_sync(&self.members[n].disk, &message)?;
             }
             self.network.send(self.now, Packet::Message(message), &mut self.rng);
-            if self.crashes(n, "crash: between two messages", 2 * FREQUENT_STEP_ODDS) {
+            if self.maybe_crash(n, "crash: between two messages", 2 * FREQUENT_STEP_CRASH_ODDS) {
                 return Ok(());
             }
         }
@@ -465,22 +467,22 @@ impl Cluster {
         effects.deliveries.into_iter().for_each(|delivery| delivery.deliver(&core.shared.hub));
         for outgoing in effects.snapshots {
             self.network.send(self.now, Packet::Snapshot(outgoing), &mut self.rng);
-            if self.crashes(n, "crash: snapshot sent", RARE_STEP_ODDS) {
+            if self.maybe_crash(n, "crash: snapshot sent", RARE_STEP_CRASH_ODDS) {
                 return Ok(());
             }
         }
         let writes = !effects.writes.is_empty();
         for write in effects.writes {
-            if self.crashes(n, "crash: sent, not written", FREQUENT_STEP_ODDS / 2) {
+            if self.maybe_crash(n, "crash: sent, not written", FREQUENT_STEP_CRASH_ODDS / 2) {
                 return Ok(());
             }
             self.members[n].disk.write(write);
         }
-        if writes && self.crashes(n, "crash: written, not synced", FREQUENT_STEP_ODDS / 2) {
+        if writes && self.maybe_crash(n, "crash: written, not synced", FREQUENT_STEP_CRASH_ODDS / 2) {
             return Ok(());
         }
         for job in effects.jobs {
-            if job.is_full && self.crashes(n, "crash: snapshot taken, not saved", RARE_STEP_ODDS / 2) {
+            if job.is_full && self.maybe_crash(n, "crash: snapshot taken, not saved", RARE_STEP_CRASH_ODDS / 2) {
                 return Ok(());
             }
             self.members[n].disk.begin_checkpoint(job);
@@ -508,7 +510,7 @@ impl Cluster {
             None => false,
         };
         match input {
-            Some(input) if is_new => self.input(n, input),
+            Some(input) if is_new => self.send_input(n, input),
             _ => Ok(()),
         }
     }
@@ -554,13 +556,13 @@ impl Cluster {
             let (input, at_once) = self.clients[c].send_request(self.now, id, &shared, &mut self.rng);
             self.history.operations.extend(at_once);
             if let Some(input) = input {
-                self.input(n, input)?;
+                self.send_input(n, input)?;
             }
         }
         Ok(())
     }
 
-    fn operate(&mut self) -> Result<(), String> {
+    fn step_operator(&mut self) -> Result<(), String> {
         if self.operator.next_at > self.now {
             return Ok(());
         }
@@ -571,16 +573,16 @@ impl Cluster {
         }
         let down: Vec<u64> = self.members.iter().filter(|m| m.core.is_none()).map(|m| m.id).collect();
         let shared = self.members[n].shared.clone();
-        match self.operator.act(self.now, &shared, &down, &mut self.rng) {
+        match self.operator.next_request(self.now, &shared, &down, &mut self.rng) {
             Some((what, input)) => {
                 self.stats.count(what);
-                self.input(n, input)
+                self.send_input(n, input)
             }
             None => Ok(()),
         }
     }
 
-    fn watch(&mut self) {
+    fn poll_watchers(&mut self) {
         for watcher in &mut self.watchers {
             let member = self.members.iter().find(|m| m.id == watcher.member && m.core.is_some());
             match member {

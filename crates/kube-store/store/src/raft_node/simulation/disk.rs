@@ -8,8 +8,8 @@ use raftlog::{Entry, EntryId, HardState, Recovered};
 
 use super::injected_bug::InjectedBug;
 use crate::pb::kvraft::Head;
-use crate::raft_node::effects::{CheckpointJob, Write};
-use crate::raft_node::log_writer::to_log;
+use crate::raft_node::effects::{CheckpointJob, WalWrite};
+use crate::raft_node::log_writer::entry_to_log;
 use crate::state::State;
 
 /// The durable content of the WAL.
@@ -21,23 +21,23 @@ struct Log {
 }
 
 impl Log {
-    fn write(&mut self, write: Write, bug: Option<InjectedBug>) {
+    fn write(&mut self, write: WalWrite, bug: Option<InjectedBug>) {
         match write {
-            Write::Append { entries, hard_state, .. } => {
+            WalWrite::Append { entries, hard_state, .. } => {
                 if let Some(first) = entries.first() {
                     self.entries.truncate(self.entries.partition_point(|known| known.index < first.index));
                 }
-                self.entries.extend(entries.into_iter().map(to_log));
+                self.entries.extend(entries.into_iter().map(entry_to_log));
                 let HardState { term, vote, commit } = self.hard_state;
                 let vote = if bug == Some(InjectedBug::ForgetVote) { vote } else { hard_state.vote };
                 let commit = if bug == Some(InjectedBug::ForgetCommit) { commit } else { hard_state.commit };
                 self.hard_state = HardState { term: hard_state.term.max(term), vote, commit };
             }
-            Write::Truncate(entry_id) => {
+            WalWrite::Truncate(entry_id) => {
                 self.entry_id = entry_id;
                 self.entries.retain(|entry| entry.index > entry_id.index);
             }
-            Write::Reset(entry_id) => {
+            WalWrite::Reset(entry_id) => {
                 self.entry_id = entry_id;
                 self.entries.clear();
             }
@@ -51,7 +51,7 @@ pub struct Disk {
     head: Option<Head>,
     records: BTreeMap<Revision, Arc<KeyValue>>,
     /// Writes that are not durable yet. The first `syncing` of them are being synced.
-    unsynced: Vec<Write>,
+    unsynced: Vec<WalWrite>,
     syncing: usize,
     job: Option<CheckpointJob>,
     pub bug: Option<InjectedBug>,
@@ -60,10 +60,10 @@ pub struct Disk {
 impl Disk {
     pub fn new(state: &State, bug: Option<InjectedBug>) -> Disk {
         let log = Log { entry_id: state.applied, ..Log::default() };
-        Disk { log, head: Some(state.head()), bug, ..Disk::default() }
+        Disk { log, head: Some(state.checkpoint_header()), bug, ..Disk::default() }
     }
 
-    pub fn write(&mut self, write: Write) {
+    pub fn write(&mut self, write: WalWrite) {
         self.unsynced.push(write);
     }
 
@@ -78,7 +78,7 @@ impl Disk {
 
     /// Returns the number of the newest unsynced `Ready`.
     pub fn newest_unsynced(&self) -> Option<u64> {
-        newest(&self.unsynced)
+        newest_ready_number(&self.unsynced)
     }
 
     /// Completes the sync, and returns the number of the newest `Ready` in it.
@@ -86,16 +86,16 @@ impl Disk {
         let syncing = std::mem::take(&mut self.syncing);
         if self.bug == Some(InjectedBug::IncompleteSync) {
             // With this injected bug, half of the writes reach the disk only with the next sync.
-            let synced = newest(&self.unsynced[..syncing]);
-            self.drain(syncing / 2);
+            let synced = newest_ready_number(&self.unsynced[..syncing]);
+            self.persist_writes(syncing / 2);
             return synced;
         }
-        let synced = newest(&self.unsynced[..syncing]);
-        self.drain(syncing);
+        let synced = newest_ready_number(&self.unsynced[..syncing]);
+        self.persist_writes(syncing);
         synced
     }
 
-    fn drain(&mut self, writes: usize) {
+    fn persist_writes(&mut self, writes: usize) {
         for write in self.unsynced.drain(..writes) {
             self.log.write(write, self.bug);
         }
@@ -108,7 +108,7 @@ impl Disk {
         }
         assert!(self.job.is_none(), "one checkpoint after the other");
         if self.bug == Some(InjectedBug::TruncateBeforeCheckpoint) && !job.is_full {
-            self.log.write(Write::Truncate(entry_id_of(&job)), self.bug);
+            self.log.write(WalWrite::Truncate(entry_id_of(&job)), self.bug);
         }
         self.job = Some(job);
     }
@@ -135,7 +135,7 @@ impl Disk {
     /// Simulates a crash in which `kept` unsynced writes survive, and the checkpoint in progress if
     /// `checkpoint_counts`.
     pub fn crash(&mut self, kept: usize, checkpoint_counts: bool) {
-        self.drain(kept);
+        self.persist_writes(kept);
         self.unsynced.clear();
         self.syncing = 0;
         if checkpoint_counts {
@@ -144,7 +144,7 @@ impl Disk {
         self.job = None;
     }
 
-    pub fn unsynced(&self) -> usize {
+    pub fn unsynced_count(&self) -> usize {
         self.unsynced.len()
     }
 
@@ -152,7 +152,7 @@ impl Disk {
         self.head.as_ref().map_or(0, |head| head.applied_index)
     }
 
-    pub fn holds(&self, index: u64, term: u64) -> bool {
+    pub fn has_durable_entry(&self, index: u64, term: u64) -> bool {
         let entry = self.log.entries.binary_search_by_key(&index, |entry| entry.index);
         index <= self.checkpointed() || entry.is_ok_and(|at| self.log.entries[at].term == term)
     }
@@ -162,11 +162,11 @@ impl Disk {
         last.max(self.checkpointed())
     }
 
-    pub fn voted(&self) -> (u64, u64) {
+    pub fn durable_vote(&self) -> (u64, u64) {
         (self.log.hard_state.term, self.log.hard_state.vote)
     }
 
-    pub fn committed(&self) -> u64 {
+    pub fn durable_commit_index(&self) -> u64 {
         self.log.hard_state.commit.max(self.checkpointed())
     }
 
@@ -192,7 +192,7 @@ impl Disk {
             if !self.head.as_ref().is_some_and(|head| head.installed) {
                 return Err(format!("the log ends at {last}, the checkpoint has {}", applied.index));
             }
-            self.log.write(Write::Reset(applied), self.bug);
+            self.log.write(WalWrite::Reset(applied), self.bug);
         }
         let entries: Vec<Entry> = self.log.entries.iter().filter(|e| e.index > applied.index).cloned().collect();
         let gap = entries.iter().zip(applied.index + 1..).any(|(entry, wanted)| entry.index != wanted);
@@ -211,10 +211,10 @@ impl Disk {
     }
 }
 
-fn newest(writes: &[Write]) -> Option<u64> {
+fn newest_ready_number(writes: &[WalWrite]) -> Option<u64> {
     writes.iter().rev().find_map(|write| match write {
-        Write::Append { number, .. } => Some(*number),
-        Write::Truncate(_) | Write::Reset(_) => None,
+        WalWrite::Append { number, .. } => Some(*number),
+        WalWrite::Truncate(_) | WalWrite::Reset(_) => None,
     })
 }
 

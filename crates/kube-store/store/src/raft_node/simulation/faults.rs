@@ -7,7 +7,7 @@ use crate::raft_node::input::Input;
 const MAX_FAULT_INTERVAL: u64 = 350;
 
 impl Cluster {
-    pub fn fault(&mut self) -> Result<(), String> {
+    pub fn inject_fault(&mut self) -> Result<(), String> {
         self.next_fault = self.now + self.rng.within(1..MAX_FAULT_INTERVAL);
         let ids: Vec<u64> = self.members.iter().map(|m| m.id).collect();
         let n = self.rng.index(ids.len());
@@ -56,11 +56,11 @@ impl Cluster {
         }
         self.stats.count("told to end");
         member.stop_at = Some(self.now + self.rng.within(1..400));
-        self.input(n, Input::Drain)
+        self.send_input(n, Input::Drain)
     }
 
     /// Ends a member after a graceful shutdown. Only WAL truncations may still be unsynced.
-    pub fn end(&mut self, n: usize) -> Result<(), String> {
+    pub fn finish_shutdown(&mut self, n: usize) -> Result<(), String> {
         let member = &self.members[n];
         if member.core.is_none() {
             return Ok(());

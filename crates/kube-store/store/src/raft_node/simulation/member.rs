@@ -127,7 +127,7 @@ impl Member {
         // Request IDs must differ from those of every other start.
         let first_id = self.starts << 48 | self.id << 32;
         let mut core = Core::new(config, shared.clone(), recovered, first_id).map_err(|e| format!("{e:#}"))?;
-        core.begin().map_err(|e| format!("{e:#}"))?;
+        core.campaign_if_sole().map_err(|e| format!("{e:#}"))?;
         (self.shared, self.core) = (shared, Some(core));
         (self.synced_at, self.saved_at, self.exits_at) = (None, None, None);
         // A clock may drift by up to a third.
@@ -141,7 +141,7 @@ impl Member {
     pub fn crash(&mut self, rng: &mut Rng) {
         (self.core, self.last_leader_state) = (None, None);
         self.expired.clear();
-        let kept = rng.index(self.disk.unsynced() + 1);
+        let kept = rng.index(self.disk.unsynced_count() + 1);
         self.disk.crash(kept, rng.percent(50));
         (self.paused_until, self.sends_until) = (0, 0);
         (self.drive_at, self.synced_at, self.saved_at, self.stop_at) = (None, None, None, None);
@@ -157,7 +157,7 @@ impl Member {
         if self.paused_until > now {
             return self.paused_until;
         }
-        let tick = core.needs_clock().then_some(self.next_tick);
+        let tick = core.needs_ticks().then_some(self.next_tick);
         let expiry = self.leads().then_some(self.expire_at);
         let expired = self.expired.front().map(|(at, ..)| *at);
         let events = [tick, self.drive_at, self.synced_at, self.saved_at, self.exits_at, self.stop_at, expiry, expired];
@@ -166,7 +166,7 @@ impl Member {
 
     /// Ticks the core if a tick is due, and returns whether it did. Missed ticks are skipped.
     pub fn tick(&mut self, now: u64) -> bool {
-        let Some(core) = self.core.as_mut().filter(|core| core.needs_clock()) else { return false };
+        let Some(core) = self.core.as_mut().filter(|core| core.needs_ticks()) else { return false };
         let due = self.next_tick <= now;
         if due {
             core.tick();
@@ -176,7 +176,7 @@ impl Member {
     }
 
     /// Replaces Raft's randomized election timeout, which uses the process's RNG, with one that follows from the seed.
-    pub fn fix_timeout(&mut self, settings: Settings) {
+    pub fn seed_election_timeout(&mut self, settings: Settings) {
         let Some(core) = &mut self.core else { return };
         let mut own = Rng::new(settings.seed ^ self.id << 40 ^ core.node.raft.term << 20 ^ self.starts);
         core.node.raft.set_randomized_election_timeout(ELECTION_TICKS + own.index(ELECTION_TICKS));
@@ -186,7 +186,7 @@ impl Member {
         self.core.as_ref().is_some_and(|core| core.node.raft.state == StateRole::Leader)
     }
 
-    pub fn leading(&self) -> Option<(u64, u64)> {
+    pub fn leader_term_and_commit(&self) -> Option<(u64, u64)> {
         self.core.as_ref().filter(|_| self.leads()).map(|core| (core.node.raft.term, core.node.raft.raft_log.committed))
     }
 

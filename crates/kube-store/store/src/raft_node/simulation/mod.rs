@@ -47,7 +47,7 @@ const SEEDS: u64 = 2_000;
 const FIRST_SEED: u64 = 1;
 
 /// The events that must occur in a run with the default number of seeds, for it to prove anything.
-const MUST_HAPPEN: [&str; 21] = [
+const REQUIRED_EVENTS: [&str; 21] = [
     "all killed",
     "changes of members",
     "checkpoints too far behind",
@@ -71,7 +71,7 @@ const MUST_HAPPEN: [&str; 21] = [
     "snapshots",
 ];
 
-fn number(variable: &str) -> Option<u64> {
+fn env_number(variable: &str) -> Option<u64> {
     std::env::var(variable).ok()?.parse().ok()
 }
 
@@ -86,12 +86,12 @@ fn run_catching_panics(cluster: Cluster) -> Result<Stats, String> {
     ran.unwrap_or_else(|panic| Err(format!("panicked: {}", panic_message(&*panic))))
 }
 
-fn check(seed: u64) -> Result<Stats, String> {
+fn run_seed(seed: u64) -> Result<Stats, String> {
     run_catching_panics(Cluster::new(seed, None))
 }
 
 /// Runs the seeds in parallel, and returns the first that failed.
-fn check_all(seeds: std::ops::Range<u64>) -> Result<Stats, (u64, String)> {
+fn run_seeds(seeds: std::ops::Range<u64>) -> Result<Stats, (u64, String)> {
     let next = AtomicU64::new(seeds.start);
     let failed: Mutex<Option<(u64, String)>> = Mutex::new(None);
     let all = Mutex::new(Stats::default());
@@ -104,7 +104,7 @@ fn check_all(seeds: std::ops::Range<u64>) -> Result<Stats, (u64, String)> {
                     if seed >= seeds.end || failed.lock().as_ref().is_some_and(|(known, _)| *known < seed) {
                         break;
                     }
-                    match check(seed) {
+                    match run_seed(seed) {
                         Ok(seen) => stats.merge(&seen),
                         Err(what) => {
                             let mut failed = failed.lock();
@@ -123,12 +123,12 @@ fn check_all(seeds: std::ops::Range<u64>) -> Result<Stats, (u64, String)> {
 
 #[test]
 fn seeds() {
-    let seeds = match number("COXSWAIN_SEED") {
+    let seeds = match env_number("COXSWAIN_SEED") {
         Some(seed) => seed..seed + 1,
-        None => FIRST_SEED..FIRST_SEED + number("COXSWAIN_SEEDS").unwrap_or(SEEDS),
+        None => FIRST_SEED..FIRST_SEED + env_number("COXSWAIN_SEEDS").unwrap_or(SEEDS),
     };
     let count = seeds.end - seeds.start;
-    let stats = match check_all(seeds) {
+    let stats = match run_seeds(seeds) {
         Ok(stats) => stats,
         Err((seed, what)) => panic!("seed {seed}: {what}\nreplay with COXSWAIN_SEED={seed}"),
     };
@@ -136,14 +136,14 @@ fn seeds() {
     let mut stderr = std::io::stderr();
     writeln!(stderr, "{count} seeds:{stats}").expect("standard error is open");
     if count >= SEEDS {
-        let missing: Vec<_> = MUST_HAPPEN.into_iter().filter(|what| stats.of(what) == 0).collect();
+        let missing: Vec<_> = REQUIRED_EVENTS.into_iter().filter(|what| stats.count_of(what) == 0).collect();
         assert!(missing.is_empty(), "never happened: {missing:?}");
     }
 }
 
 #[test]
 fn a_seed_determines_the_run() {
-    let stats = |seed| check(seed).expect("a right store");
+    let stats = |seed| run_seed(seed).expect("a right store");
     assert_eq!(stats(3), stats(3));
     assert_ne!(stats(3), stats(4));
 }

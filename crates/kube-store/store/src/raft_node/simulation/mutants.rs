@@ -1,8 +1,8 @@
 //! Mutation tests, which show that the simulation detects injected bugs.
 
 use super::cases::{
-    committed_one_by_one, interrupted_compaction, remove_one_of_two, renewed_by_successor, revoked_by_successor,
-    revoked_during_slow_sync,
+    check_commit_index_stored, interrupted_compaction, remove_one_of_two, revoked_during_slow_sync,
+    run_successor_renewal, run_successor_revocation,
 };
 use super::cluster::Cluster;
 use super::injected_bug::InjectedBug;
@@ -17,7 +17,7 @@ fn first_detection(bug: InjectedBug, checks_internals: bool, seeds: u64) -> Opti
     })
 }
 
-fn check(bug: InjectedBug, checks_internals: bool, seeds: u64) {
+fn assert_bug_detected(bug: InjectedBug, checks_internals: bool, seeds: u64) {
     let found = first_detection(bug, checks_internals, seeds);
     let (seed, what) = found.unwrap_or_else(|| panic!("{bug:?} is not found in {seeds} seeds"));
     println!("{bug:?} (inside: {checks_internals}): seed {seed}: {}", what.lines().next().unwrap_or_default());
@@ -31,10 +31,10 @@ fn durability_bugs_are_found() {
         InjectedBug::ForgetVote,
         InjectedBug::IncompleteSync,
     ] {
-        check(bug, true, 5);
+        assert_bug_detected(bug, true, 5);
     }
     for bug in [InjectedBug::CommitBeforeSync, InjectedBug::SendBeforeSync, InjectedBug::IncompleteSync] {
-        check(bug, false, 300);
+        assert_bug_detected(bug, false, 300);
     }
 }
 
@@ -45,14 +45,14 @@ fn state_lost_in_a_restart_is_found() {
         (0..150).find_map(|delay| interrupted_compaction(delay, Some(InjectedBug::RevisionFromRecords)).err());
     let what = reverted.expect("some end of the process shows it");
     assert!(what.contains("RevisionBack"), "{what}");
-    let what = committed_one_by_one(Some(InjectedBug::ForgetCommit)).expect_err("it is forgotten");
+    let what = check_commit_index_stored(Some(InjectedBug::ForgetCommit)).expect_err("it is forgotten");
     assert!(what.contains("was committed before"), "{what}");
 }
 
 #[test]
 fn a_wrong_checkpoint_is_found() {
     for bug in [InjectedBug::TruncateBeforeCheckpoint, InjectedBug::CheckpointBeforeSync] {
-        check(bug, true, 100);
+        assert_bug_detected(bug, true, 100);
     }
 }
 
@@ -64,21 +64,21 @@ fn read_and_watch_bugs_are_found() {
         InjectedBug::RepeatEvent,
         InjectedBug::IgnoreStartRevision,
     ] {
-        check(bug, false, 30);
+        assert_bug_detected(bug, false, 30);
     }
-    check(InjectedBug::SkipReadIndexAfterJoin, false, 300);
+    assert_bug_detected(InjectedBug::SkipReadIndexAfterJoin, false, 300);
     let stale = (0..100).find_map(|seed| remove_one_of_two(seed, Some(InjectedBug::SkipReadIndexBeforeApply)).err());
     assert!(stale.is_some(), "what the other answered was not applied");
 }
 
 #[test]
 fn lease_bugs_are_found() {
-    check(InjectedBug::FastLeaseClock, false, 300);
-    let ended = (0..20).find_map(|seed| renewed_by_successor(seed, Some(InjectedBug::ForwardLeaseExpiry)).err());
+    assert_bug_detected(InjectedBug::FastLeaseClock, false, 300);
+    let ended = (0..20).find_map(|seed| run_successor_renewal(seed, Some(InjectedBug::ForwardLeaseExpiry)).err());
     let what = ended.expect("it is ended by who slept");
     assert!(what.contains("LeaseTooShort"), "{what}");
     let renewed =
-        (0..20).find_map(|seed| revoked_by_successor(seed, Some(InjectedBug::ConfirmationNeverExpires)).err());
+        (0..20).find_map(|seed| run_successor_revocation(seed, Some(InjectedBug::ConfirmationNeverExpires)).err());
     let what = renewed.expect("it is renewed by who slept");
     assert!(what.contains("LeaseBroken"), "{what}");
     let renewed = (0..20).find_map(|seed| revoked_during_slow_sync(seed, Some(InjectedBug::RenewBeforeApply)).err());
@@ -89,7 +89,7 @@ fn lease_bugs_are_found() {
 #[test]
 fn replication_bugs_are_found() {
     for bug in [InjectedBug::ApplyUncommitted, InjectedBug::ForwardTwice, InjectedBug::JoinerBootstraps] {
-        check(bug, true, 30);
+        assert_bug_detected(bug, true, 30);
     }
-    check(InjectedBug::ProposeTwice, false, 300);
+    assert_bug_detected(InjectedBug::ProposeTwice, false, 300);
 }

@@ -84,7 +84,7 @@ impl Network {
         std::mem::take(&mut self.lost_snapshots)
     }
 
-    pub fn arrived(&mut self, now: u64) -> Option<Packet> {
+    pub fn pop_arrived(&mut self, now: u64) -> Option<Packet> {
         let first = self.in_flight.first_entry()?;
         (first.key().0 <= now).then(|| first.remove())
     }

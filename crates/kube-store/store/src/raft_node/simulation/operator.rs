@@ -2,7 +2,7 @@
 
 use tokio::sync::oneshot;
 
-use super::clients::permit;
+use super::clients::dummy_permit;
 use super::rng::Rng;
 use crate::pb::etcdserverpb as pb;
 use crate::pb::kvraft::command::Op;
@@ -27,12 +27,12 @@ pub struct Operator {
     pub done: u64,
 }
 
-pub fn add(id: u64, is_learner: bool) -> MemberChange {
+pub fn add_member_change(id: u64, is_learner: bool) -> MemberChange {
     let member = pb::Member { id, name: format!("m{id}"), is_learner, ..pb::Member::default() };
     MemberChange { kind: Kind::Add.into(), member: Some(member), ..MemberChange::default() }
 }
 
-pub fn of(kind: Kind, id: u64) -> MemberChange {
+pub fn change_for_member(kind: Kind, id: u64) -> MemberChange {
     let member = pb::Member { id, ..pb::Member::default() };
     MemberChange { kind: kind.into(), member: Some(member), ..MemberChange::default() }
 }
@@ -43,7 +43,7 @@ impl Operator {
     }
 
     /// Returns the next request for the member whose state is `shared`. `down` lists the members that are not running.
-    pub fn act(
+    pub fn next_request(
         &mut self,
         now: u64,
         shared: &SharedState,
@@ -68,14 +68,14 @@ impl Operator {
         if rng.percent(20) {
             return Some(("leader transfers", Input::TransferLeader(rng.pick(&voters)?)));
         }
-        let (what, change) = self.choose(&voters, &learners, down, rng)?;
+        let (what, change) = self.choose_change(&voters, &learners, down, rng)?;
         let (answer, answered) = oneshot::channel();
         self.pending = Some((now + TIMEOUT, answered));
         let op = Op::MemberChange(change);
-        Some((what, Input::Propose(Proposal { op, required_term: None, answer, _permit: permit() })))
+        Some((what, Input::Propose(Proposal { op, required_term: None, answer, _permit: dummy_permit() })))
     }
 
-    fn choose(
+    fn choose_change(
         &mut self,
         voters: &[u64],
         learners: &[u64],
@@ -87,25 +87,25 @@ impl Operator {
         let victim = if dead.is_empty() || rng.percent(30) { rng.pick(voters)? } else { rng.pick(&dead)? };
         if let Some(learner) = rng.pick(learners).filter(|_| rng.percent(70)) {
             return Some(match rng.within(0..6) {
-                0 => ("learners removed", of(Kind::Remove, learner)),
+                0 => ("learners removed", change_for_member(Kind::Remove, learner)),
                 1 | 2 if voters.len() >= MIN_VOTERS => {
-                    let and = vec![of(Kind::Remove, victim)];
-                    ("promoted in a joint change", MemberChange { and, ..of(Kind::Promote, learner) })
+                    let and = vec![change_for_member(Kind::Remove, victim)];
+                    ("promoted in a joint change", MemberChange { and, ..change_for_member(Kind::Promote, learner) })
                 }
-                _ => ("learners promoted", of(Kind::Promote, learner)),
+                _ => ("learners promoted", change_for_member(Kind::Promote, learner)),
             });
         }
         let id = self.next_id;
         self.next_id += 1;
         Some(match rng.within(0..6) {
-            0 | 1 if learners.is_empty() => ("learners added", add(id, true)),
-            2 if voters.len() < MAX_VOTERS => ("voters added", add(id, false)),
+            0 | 1 if learners.is_empty() => ("learners added", add_member_change(id, true)),
+            2 if voters.len() < MAX_VOTERS => ("voters added", add_member_change(id, false)),
             3 if voters.len() >= MIN_VOTERS => {
-                let and = vec![add(id, false)];
-                ("replaced in a joint change", MemberChange { and, ..of(Kind::Remove, victim) })
+                let and = vec![add_member_change(id, false)];
+                ("replaced in a joint change", MemberChange { and, ..change_for_member(Kind::Remove, victim) })
             }
             _ if voters.len() > MIN_VOTERS || (voters.len() == MIN_VOTERS && rng.percent(20)) => {
-                ("voters removed", of(Kind::Remove, victim))
+                ("voters removed", change_for_member(Kind::Remove, victim))
             }
             _ => return None,
         })

@@ -15,7 +15,7 @@ impl Stats {
         *self.0.entry(what).or_default() += number;
     }
 
-    pub fn of(&self, what: &'static str) -> u64 {
+    pub fn count_of(&self, what: &'static str) -> u64 {
         self.0.get(what).copied().unwrap_or_default()
     }
 

@@ -55,7 +55,7 @@ impl Watcher {
         (self.moved, self.is_new_on_member) = (true, true);
     }
 
-    fn with_bug(&mut self) {
+    fn apply_injected_bug(&mut self) {
         match self.bug {
             Some(InjectedBug::DropEvent) if std::mem::take(&mut self.moved) => self.next += 1,
             Some(InjectedBug::RepeatEvent) if std::mem::take(&mut self.moved) => self.next = (self.next - 1).max(2),
@@ -70,12 +70,13 @@ impl Watcher {
         if revision < self.next {
             return;
         }
-        self.with_bug();
+        self.apply_injected_bug();
         let filter = Filter { range: all_keys_range().keys, no_put: false, no_delete: false };
         loop {
             let history = state.kv.history();
             // On a new member, this is a new watch, which a compaction can reject.
-            let admitted = if std::mem::take(&mut self.is_new_on_member) { history.admit(self.next) } else { Ok(()) };
+            let admitted =
+                if std::mem::take(&mut self.is_new_on_member) { history.check_watch_start(self.next) } else { Ok(()) };
             let batch = match admitted.and_then(|()| history.read(self.next..i64::MAX, &filter, LIMITS, true)) {
                 Ok(batch) => batch,
                 Err(mvcc::Error::Compacted { compact_revision }) => {

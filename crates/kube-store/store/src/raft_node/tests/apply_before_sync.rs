@@ -42,8 +42,8 @@ fn a_membership_change_waits_until_its_commit_index_is_durable() {
         let mut message = Message { from: 2, to: 1, term: 1, commit, index, log_term, ..Message::default() };
         message.entries = entries;
         message.set_msg_type(MessageType::MsgAppend);
-        core.take(Input::Messages(vec![message])).expect("taken");
-        core.drive().expect("goes on");
+        core.handle_input(Input::Messages(vec![message])).expect("taken");
+        core.process_inputs().expect("goes on");
     };
     append(&mut core, 0, vec![entry(1, EntryNormal), entry(2, EntryConfChangeV2), entry(3, EntryNormal)]);
     persist(&mut core);
@@ -51,7 +51,7 @@ fn a_membership_change_waits_until_its_commit_index_is_durable() {
     let applied = |core: &Core| core.shared.state.read().applied.index;
     assert_eq!(applied(&core), 1, "what comes before the change");
     let commit_told = core.effects.writes.iter().map(|write| match write {
-        Write::Append { entries, hard_state, .. } => (entries.len(), hard_state.commit),
+        WalWrite::Append { entries, hard_state, .. } => (entries.len(), hard_state.commit),
         _ => (0, 0),
     });
     assert_eq!(commit_told.collect::<Vec<_>>(), [(0, 3)]);
@@ -75,11 +75,11 @@ fn local_reads_wait_until_all_committed_entries_are_applied() {
     let removal = MemberChange { kind: Kind::Remove.into(), member: Some(member), ..Default::default() };
     let propose = |core: &mut Core, op: Op| {
         let (proposal, _answered) = proposal(op);
-        core.take(Input::Propose(proposal)).expect("taken");
+        core.handle_input(Input::Propose(proposal)).expect("taken");
     };
     for op in [Op::MemberChange(removal), Op::DeleteRange(all.clone())] {
         propose(&mut core, op);
-        core.drive().expect("proposed");
+        core.process_inputs().expect("proposed");
         persist(&mut core);
     }
     hear(&mut core, MessageType::MsgAppendResponse, 1, 3);
@@ -88,10 +88,10 @@ fn local_reads_wait_until_all_committed_entries_are_applied() {
     propose(&mut core, Op::DeleteRange(all));
     persist(&mut core);
     let applied = |core: &Core| core.shared.state.read().applied.index;
-    assert_eq!((is_sole_member(&core.node.raft), core.has_deferred(), applied(&core)), (true, true, 2));
+    assert_eq!((is_sole_member(&core.node.raft), core.has_deferred_entries(), applied(&core)), (true, true, 2));
     assert!(!core.shared.status.can_skip_read_index());
     core.effects.messages.clear();
-    core.drive().expect("goes on");
+    core.process_inputs().expect("goes on");
     persist(&mut core);
     assert_eq!((applied(&core), core.shared.status.can_skip_read_index()), (4, true));
 }
@@ -103,7 +103,7 @@ fn learner(id: u64) -> Op {
 
 fn delivered(core: &mut Core) -> Vec<Result<(), RequestError>> {
     let applied = std::mem::take(&mut core.effects.deliveries).into_iter().flat_map(|delivery| match delivery {
-        Delivery::Applied { answers, .. } => answers,
+        ClientNotification::Applied { answers, .. } => answers,
         _ => Vec::new(),
     });
     applied.map(|(_, answer)| answer.map(drop)).collect()
@@ -115,25 +115,25 @@ fn a_premature_membership_change_gets_a_response() {
     let mut follower = member(vec![1, 2, 3], 1_000);
     hear(&mut follower, MessageType::MsgHeartbeat, 1, 0);
     let (second, _answered) = proposal(learner(5));
-    follower.take(Input::Propose(second)).expect("taken");
-    follower.drive().expect("forwards");
+    follower.handle_input(Input::Propose(second)).expect("taken");
+    follower.process_inputs().expect("forwards");
     let entries = forwarded(&mut follower).into_iter().map(|(.., entry)| entry).collect();
 
     let mut leader = elected();
     leader.request_ids = RequestIds::starting_at(100);
     hear(&mut leader, MessageType::MsgAppendResponse, 1, 1);
     let (first, _answered) = proposal(learner(4));
-    leader.take(Input::Propose(first)).expect("taken");
-    leader.drive().expect("proposed");
+    leader.handle_input(Input::Propose(first)).expect("taken");
+    leader.process_inputs().expect("proposed");
     let mut message = Message { from: 2, to: 1, term: 1, entries, ..Message::default() };
     message.set_msg_type(MessageType::MsgPropose);
-    leader.take(Input::Messages(vec![message])).expect("taken");
+    leader.handle_input(Input::Messages(vec![message])).expect("taken");
 
     let entries = leader.node.raft.raft_log.all_entries();
     let mut message = Message { from: 2, to: 1, term: 1, commit: 3, entries, ..Message::default() };
     message.set_msg_type(MessageType::MsgAppend);
-    follower.take(Input::Messages(vec![message])).expect("taken");
-    follower.drive().expect("goes on");
+    follower.handle_input(Input::Messages(vec![message])).expect("taken");
+    follower.process_inputs().expect("goes on");
     persist(&mut follower);
     assert_eq!(delivered(&mut follower), [Err(RequestError::ConfChangePending)]);
     assert_eq!(follower.shared.state.read().conf.learners, [4]);
@@ -145,10 +145,10 @@ fn of_two_changes_at_once_both_are_answered() {
     persist(&mut core);
     let _answered = [4, 5].map(|id| {
         let (proposal, answered) = proposal(learner(id));
-        core.take(Input::Propose(proposal)).expect("taken");
+        core.handle_input(Input::Propose(proposal)).expect("taken");
         answered
     });
-    core.drive().expect("proposed");
+    core.process_inputs().expect("proposed");
     persist(&mut core);
     persist(&mut core);
     assert_eq!(delivered(&mut core), [Ok(()), Err(RequestError::ConfChangePending)]);

@@ -115,7 +115,7 @@ impl WatchTask {
         let (drain, stream) = (self.context.drain.child_token(), self.stream.clone());
         let mut draining = pin!(drain.cancelled());
         let shared = self.context.shared.clone();
-        let mut leaderless = pin!(leader_loss::wait(&shared, self.requires_leader));
+        let mut leaderless = pin!(leader_loss::wait_for_leader_loss(&shared, self.requires_leader));
         let mut is_client_sending = true;
         loop {
             tokio::select! {
@@ -123,10 +123,10 @@ impl WatchTask {
                     Ok(Some(request)) => {
                         shared.metrics.calls.count_received(SERVICE, "Watch");
                         let notifies = self.progress_watches > 0;
-                        self.request(request).await;
+                        self.handle_request(request).await;
                         // If the request canceled the last unsynced watch, nothing else would answer pending progress
                         // requests.
-                        self.progress().await;
+                        self.answer_progress_requests().await;
                         if !notifies {
                             progress.reset();
                         }
@@ -135,17 +135,17 @@ impl WatchTask {
                     Ok(None) => is_client_sending = false,
                     Err(status) => {
                         // Report the error, in case the client is still connected.
-                        let status = server::too_large(&status).unwrap_or(status);
+                        let status = server::oversized_message_status(&status).unwrap_or(status);
                         return self.responses.send(Err(status)).await;
                     }
                 },
-                () = stream.marked() => {
-                    self.read_marked().await;
-                    self.progress().await;
+                () = stream.wait_for_unread() => {
+                    self.send_pending_events().await;
+                    self.answer_progress_requests().await;
                 }
                 () = ready(()), if !self.unsynced.is_empty() => {
-                    self.catch_up().await;
-                    self.progress().await;
+                    self.sync_unsynced_watches().await;
+                    self.answer_progress_requests().await;
                 }
                 _ = progress.tick(), if self.progress_watches > 0 => {
                     self.notify_progress().await;
@@ -156,7 +156,7 @@ impl WatchTask {
         }
     }
 
-    async fn request(&mut self, request: pb::WatchRequest) {
+    async fn handle_request(&mut self, request: pb::WatchRequest) {
         match request.request_union {
             Some(RequestUnion::CreateRequest(r)) => self.create(r).await,
             Some(RequestUnion::CancelRequest(r)) => self.cancel(r.watch_id).await,
@@ -179,7 +179,7 @@ impl WatchTask {
         if filter.range.is_empty() {
             return self.refuse("mvcc: watcher range is empty").await;
         }
-        if r.watch_id != 0 && self.is_taken(r.watch_id) {
+        if r.watch_id != 0 && self.is_id_taken(r.watch_id) {
             return self.refuse("mvcc: duplicate watch ID provided on the WatchStream").await;
         }
         if let Err(refusal) = self.authorize(&filter.range).await {
@@ -187,7 +187,7 @@ impl WatchTask {
             let status = Status::from(refusal);
             return self.refuse(&format!("rpc error: code = {:?} desc = {}", status.code(), status.message())).await;
         }
-        let id = if r.watch_id == 0 { self.free_id() } else { r.watch_id };
+        let id = if r.watch_id == 0 { self.next_free_id() } else { r.watch_id };
         // Register before reading the revision, so that the watch is notified of a change in between. Reading starts at
         // the watch's position in any case.
         self.context.shared.hub.register(filter.range.clone(), &self.stream, id);
@@ -199,7 +199,7 @@ impl WatchTask {
                 -1 if kv.compacted() == 0 => 1,
                 start => start,
             };
-            (kv.revision(), kv.compacted(), next, kv.history().admit(next))
+            (kv.revision(), kv.compacted(), next, kv.history().check_watch_start(next))
         };
         let watch = WatchState {
             filter,
@@ -219,21 +219,21 @@ impl WatchTask {
             return self.compacted(id, compact_revision).await;
         }
         if next <= revision {
-            self.stream.mark(id, next);
+            self.stream.mark_unread(id, next);
         }
     }
 
     async fn authorize(&self, keys: &KeyRange) -> Result<(), RequestError> {
-        let principal = self.context.identify(&self.credentials).await?;
-        Ok(self.context.shared.state.read().auth.guard(&principal).read(keys)?)
+        let principal = self.context.authenticate_credentials(&self.credentials).await?;
+        Ok(self.context.shared.state.read().auth.permission_checker(&principal).check_read(keys)?)
     }
 
-    fn is_taken(&self, id: i64) -> bool {
+    fn is_id_taken(&self, id: i64) -> bool {
         self.watches.contains_key(&id) || self.cancelled.contains(&id)
     }
 
-    fn free_id(&mut self) -> i64 {
-        while self.is_taken(self.next_id) {
+    fn next_free_id(&mut self) -> i64 {
+        while self.is_id_taken(self.next_id) {
             self.next_id += 1;
         }
         let id = self.next_id;
@@ -274,10 +274,10 @@ impl WatchTask {
     ///
     /// It takes the hub's published revision and first sends all unread events. If one of those is from a later
     /// revision, it tries again, so that the reported revision is never below that of a delivered event.
-    async fn progress(&mut self) {
+    async fn answer_progress_requests(&mut self) {
         while self.progress_requests > 0 && self.unsynced.is_empty() {
-            let revision = self.context.shared.hub.published();
-            self.read_marked().await;
+            let revision = self.context.shared.hub.published_revision();
+            self.send_pending_events().await;
             if self.last_sent > revision {
                 tokio::task::yield_now().await;
             } else if self.unsynced.is_empty() {
@@ -289,8 +289,8 @@ impl WatchTask {
     }
 
     async fn notify_progress(&mut self) {
-        let revision = self.context.shared.hub.published();
-        self.read_marked().await;
+        let revision = self.context.shared.hub.published_revision();
+        self.send_pending_events().await;
         let mut quiet = Vec::new();
         for (id, watch) in &mut self.watches {
             let sent_since_notify = std::mem::take(&mut watch.sent_since_notify);

@@ -18,22 +18,22 @@ use crate::shared::SharedState;
 /// A response may exceed these limits to complete a transaction.
 const LIMITS: mvcc::Limits = mvcc::Limits { events: 1_000, bytes: 1 << 20 };
 /// A watch that is this many revisions behind catches up together with the other unsynced watches.
-const UNSYNCED_REVISIONS: i64 = 1_000;
+const UNSYNCED_LAG_REVISIONS: i64 = 1_000;
 /// The number of events that are scanned before the task yields.
 const EVENTS_PER_YIELD: usize = 8_192;
 /// Limits the number of events times the number of watches in one scan, because every watch may match every event.
-const PART_WORK: usize = 1 << 20;
-const MIN_PART_EVENTS: usize = 256;
-const READING_EVENTS: usize = 64;
+const MAX_MATCHES_PER_SCAN: usize = 1 << 20;
+const MIN_EVENTS_PER_SCAN: usize = 256;
+const READ_COST_IN_EVENTS: usize = 64;
 
 impl WatchTask {
-    pub(super) async fn read_marked(&mut self) {
+    pub(super) async fn send_pending_events(&mut self) {
         let newest = self.context.shared.state.read().kv.revision();
-        for (id, marked) in self.stream.take_marked() {
+        for (id, marked) in self.stream.take_unread() {
             let Some(watch) = self.watches.get_mut(&id).filter(|_| !self.unsynced.contains(id)) else { continue };
             // The hub recorded the watch's first unread revision, so everything before it can be skipped.
             watch.next = watch.next.max(marked);
-            if newest - watch.next < UNSYNCED_REVISIONS {
+            if newest - watch.next < UNSYNCED_LAG_REVISIONS {
                 self.send_from_history(id, i64::MAX).await;
             } else {
                 self.unsynced.insert(id, watch.filter.range.clone());
@@ -43,7 +43,7 @@ impl WatchTask {
 
     /// Scans one part of the history for all unsynced watches, and sends the events to those that match. Notifications
     /// that arrive meanwhile can be ignored, because the scan will still reach their revisions.
-    pub(super) async fn catch_up(&mut self) {
+    pub(super) async fn sync_unsynced_watches(&mut self) {
         let states = self.unsynced.ids().filter_map(|id| self.watches.get(&id));
         let Some(from) = states.map(|watch| watch.next).min() else { return };
         // Scan in a separate task. This one is not polled while its client is not reading, so it could hold the scan
@@ -53,14 +53,14 @@ impl WatchTask {
         let (unsynced, part) = scanning.await.expect("it neither panics nor is stopped");
         self.unsynced = unsynced;
         match part {
-            Ok(part) => self.take_part(part).await,
+            Ok(part) => self.send_scan_result(part).await,
             Err(mvcc::Error::Compacted { compact_revision }) => self.cancel_compacted(from, compact_revision).await,
             Err(error) => unreachable!("reading the history answered {error}"),
         }
         tokio::task::yield_now().await;
     }
 
-    async fn take_part(&mut self, part: Part) {
+    async fn send_scan_result(&mut self, part: Part) {
         for (id, revisions) in part.affected {
             if let Some(watch) = self.watches.get_mut(&id) {
                 watch.next = watch.next.max(revisions.start);
@@ -108,7 +108,7 @@ impl WatchTask {
                 let response = pb::WatchResponse { events, ..self.response(id, revision) };
                 self.send_events(response, fragment).await;
             }
-            self.maybe_yield(batch.scanned + READING_EVENTS).await;
+            self.maybe_yield(batch.scanned + READ_COST_IN_EVENTS).await;
             if batch.done {
                 return;
             }
@@ -156,11 +156,11 @@ struct Part {
 }
 
 async fn scan_part(shared: Arc<SharedState>, unsynced: Unsynced, from: i64) -> (Unsynced, Result<Part, mvcc::Error>) {
-    let events = (PART_WORK / unsynced.watches.len().max(1)).clamp(MIN_PART_EVENTS, EVENTS_PER_YIELD);
+    let events = (MAX_MATCHES_PER_SCAN / unsynced.watches.len().max(1)).clamp(MIN_EVENTS_PER_SCAN, EVENTS_PER_YIELD);
     let _permit = shared.hub.scan_permit().await;
-    let part = shared.state.read().kv.history().part_keys(from, events);
+    let part = shared.state.read().kv.history().read_keys_only(from, events);
     let part = part.map(|part| Part {
-        affected: unsynced.ranges.affected(&part.transactions),
+        affected: unsynced.ranges.affected_watchers(&part.transactions),
         next: part.next,
         done: part.done,
     });

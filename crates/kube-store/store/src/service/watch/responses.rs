@@ -59,7 +59,7 @@ impl<F: Future<Output = ()>> Stream for ResponseStream<F> {
 
     fn poll_next(mut self: Pin<&mut Self>, cx: &mut std::task::Context<'_>) -> Poll<Option<WatchResult>> {
         let ResponseStream { task, responses, wakes, filled } = &mut *self;
-        if wakes.take() || *filled {
+        if wakes.take_woken() || *filled {
             task.take_if(|task| task.as_mut().poll(&mut wakes.context()).is_ready());
             *filled = !responses.has_room();
         }

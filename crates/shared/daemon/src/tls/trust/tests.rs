@@ -14,7 +14,7 @@ use tokio_rustls::{TlsAcceptor, TlsConnector};
 
 use super::*;
 use crate::tls::crl::Revoked;
-use crate::tls::{ClientAuth, ReloadingCert, certificates, client_config, client_config_under, server_config};
+use crate::tls::{ClientAuth, ReloadingCert, certificates, client_config, client_config_with_policy, server_config};
 use crate::tls_policy::Policy;
 
 const DEADLINE: Duration = Duration::from_secs(20);
@@ -78,7 +78,7 @@ async fn a_new_authority_counts_from_the_next_handshake_on() {
     fs::write(&clients_ca, old.pem()).expect("writable");
     until(&acceptor, &connector, true).await;
     // An invalid file is rejected, and the previous CAs stay trusted.
-    let count = |files: &Files| Ok(certificates(&files.ca)?.len());
+    let count = |files: &CaAndCrlPaths| Ok(certificates(&files.ca)?.len());
     let trust = Reloading::load(&servers_ca, None, count).expect("authorities");
     fs::write(&servers_ca, "nonsense").expect("writable");
     trust.reload();
@@ -189,7 +189,7 @@ async fn sessions_with_certificates_are_never_resumed() {
     for version in ["TLS1.2", "TLS1.3"] {
         let policy = Policy::new(version, version, []).expect("known versions");
         // A client that tries to resume sessions.
-        let mut eager = client_config_under(&policy, &ca, Some(client.clone())).expect("TLS");
+        let mut eager = client_config_with_policy(&policy, &ca, Some(client.clone())).expect("TLS");
         eager.resumption = Resumption::default();
         let eager = TlsConnector::from(Arc::new(eager));
         let acceptor = |clients: ClientAuth<'_>| {
@@ -221,7 +221,8 @@ async fn a_client_may_have_a_certificate_of_version_1() {
     let client = ReloadingCert::load(&data.join("version1.crt"), &data.join("version1.key")).expect("a pair");
     for newest in ["TLS1.2", "TLS1.3"] {
         let policy = Policy::new("", newest, []).expect("known");
-        let connected = client_config_under(&policy, &dir.path().join("ca.crt"), Some(client.clone())).expect("TLS");
+        let connected =
+            client_config_with_policy(&policy, &dir.path().join("ca.crt"), Some(client.clone())).expect("TLS");
         let connector = TlsConnector::from(Arc::new(connected));
         let check = |ca: &Path, trusts_at: bool| {
             let served = server_config(server.clone(), ClientAuth::Required(ca), &[]).expect("TLS");

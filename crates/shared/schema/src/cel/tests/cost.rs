@@ -4,7 +4,7 @@ use super::*;
 
 fn run(text: &str, variables: &Variables) -> Result<bool, String> {
     let scope = Scope { rule: text.contains("self"), ..Scope::default() };
-    Expression::compile(text, scope).expect(text).holds(variables).map_err(|error| error.cause)
+    Expression::compile(text, scope).expect(text).evaluate_bool(variables).map_err(|error| error.cause)
 }
 
 fn bound(value: &Json) -> Variables {
@@ -49,7 +49,7 @@ fn an_expression_may_cost_one_million() {
 #[test]
 fn authorization_checks_use_up_the_limit_and_the_budgets() {
     let mut variables = Variables::default();
-    variables.authorize(
+    variables.bind_authorizer(
         Arc::new(|_: &Check| Decision { allowed: true, reason: String::new(), error: None }),
         Check::default(),
     );

@@ -11,7 +11,7 @@ fn printing() {
         ("string(2500000.0) + ' ' + string(2.0)", "2.5e+06 2"),
         ("string(timestamp('2026-01-01T00:00:00+02:00'))", "2026-01-01T00:00:00+02:00"),
     ] {
-        assert_eq!(Expression::compile(call, ALL).expect(call).json(&variables()), Ok(expected.into()));
+        assert_eq!(Expression::compile(call, ALL).expect(call).evaluate_json(&variables()), Ok(expected.into()));
     }
     check("'%d %d'.format([1]) == ''", Err("index 1 out of range"));
 }
@@ -53,7 +53,7 @@ fn sums_of_nothing_odd_keys_and_whole_doubles() {
     check("dyn(1) + 0.5 == 1.5", Err("no such overload"));
     check("!(null in object.metadata.labels) && dyn(1.0) in {1: 'a'} && !(dyn(1.5) in {1: 'a'})", Ok(true));
     check("object.spec.list.contains(1) || object.metadata.contains('name')", Err("no such overload"));
-    let made = Expression::compile("[2.0 * 3.0, 0.5]", ALL).expect("known").json(&variables());
+    let made = Expression::compile("[2.0 * 3.0, 0.5]", ALL).expect("known").evaluate_json(&variables());
     assert_eq!(made.map(|list| list.to_string()), Ok("[6,0.5]".to_owned()));
     assert!(Expression::compile("[JSONPatch{op: 'add', vlaue: 1}]", ALL).is_err());
 }

@@ -7,7 +7,7 @@ fn holds(defined: impl Iterator<Item = String> + Send + 'static, text: &str) -> 
     let run = move || {
         let (mut variables, compile) = (variables(), |text: &str| Expression::compile(text, ALL).expect(text));
         defined.enumerate().for_each(|(at, text)| variables.define(&format!("v{at}"), &compile(&text)));
-        compile(&text).holds(&variables).map_err(|error| error.cause)
+        compile(&text).evaluate_bool(&variables).map_err(|error| error.cause)
     };
     std::thread::Builder::new().stack_size(STACK_BYTES).spawn(run).expect("a thread").join().expect("an end")
 }

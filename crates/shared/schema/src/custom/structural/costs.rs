@@ -19,7 +19,7 @@ impl Costs {
     pub fn add(&mut self, cost: u64, path: &Path, field: &str, errs: &mut ErrorList) {
         let path = path.child(field);
         if cost > LIMIT {
-            errs.push(exceeded(&path, &format!("estimated {field} cost"), cost, LIMIT));
+            errs.push(cost_limit_error(&path, &format!("estimated {field} cost"), cost, LIMIT));
         }
         self.0.push((path, cost));
     }
@@ -35,11 +35,11 @@ impl Costs {
             errs.push(Error::forbidden(path, why));
         }
         let what = "x-kubernetes-validations estimated rule cost total for entire OpenAPIv3 schema";
-        errs.push(exceeded(root, what, total, TOTAL_LIMIT));
+        errs.push(cost_limit_error(root, what, total, TOTAL_LIMIT));
     }
 }
 
-fn exceeded(path: &Path, what: &str, cost: u64, limit: u64) -> Error {
+fn cost_limit_error(path: &Path, what: &str, cost: u64, limit: u64) -> Error {
     let factor = match cost as f64 / limit as f64 {
         times if times > 100.0 => "more than 100x".to_owned(),
         times if times < 1.5 => format!("{times:.6}x"),

@@ -13,13 +13,13 @@ use crate::custom::{checks, embedded, prune, rules};
 
 /// The path from a resource into its `apiVersion`, `kind` or `metadata`, with `None` for a list item. Empty for other
 /// fields.
-type InMeta<'a> = &'a [Option<&'a str>];
+type MetadataPath<'a> = &'a [Option<&'a str>];
 
 pub(super) fn check(
     subschema: &Subschema,
     schema: &JSONSchemaProps,
     path: &Path,
-    meta: InMeta<'_>,
+    meta: MetadataPath<'_>,
     errs: &mut ErrorList,
 ) {
     if let Some(default) = subschema.default.as_ref().map(|default| &default.value) {
@@ -40,13 +40,13 @@ pub(super) fn check(
     }
 }
 
-fn check_one(default: &Value, subschema: &Subschema, path: &Path, meta: InMeta<'_>) -> ErrorList {
+fn check_one(default: &Value, subschema: &Subschema, path: &Path, meta: MetadataPath<'_>) -> ErrorList {
     let error = if meta.is_empty() {
         // Metadata of any object is pruned when the default is used.
         let unknown = prune::prune(&mut default.clone(), subschema).unknown;
         unknown.iter().any(|warning| !warning.contains("metadata.")).then(|| "must not have unknown fields".to_owned())
     } else {
-        as_metadata(default, meta).map(|error| format!("must result in valid metadata: {error}"))
+        validate_metadata_default(default, meta).map(|error| format!("must result in valid metadata: {error}"))
     };
     if let Some(why) = error {
         return ErrorList::from_iter([Error::invalid(path, default.clone(), &why)]);
@@ -61,11 +61,11 @@ fn check_one(default: &Value, subschema: &Subschema, path: &Path, meta: InMeta<'
             errors = rules::check(rules::Effort::Full, default, old, subschema).errors;
         }
     }
-    checks::under(path, &errors)
+    checks::prefix_paths(path, &errors)
 }
 
 /// Validates a resource that contains only this default, and returns the first error.
-fn as_metadata(default: &Value, meta: InMeta<'_>) -> Option<Error> {
+fn validate_metadata_default(default: &Value, meta: MetadataPath<'_>) -> Option<Error> {
     let mut resource = json!({"apiVersion": "v1", "kind": "Object", "metadata": {}});
     resource[meta[0]?] = meta[1..].iter().rev().fold(default.clone(), |inner, step| match step {
         Some(name) => json!({*name: inner}),

@@ -45,7 +45,7 @@ pub(super) fn check(schema: &JSONSchemaProps, path: &Path, errs: &mut ErrorList)
         let why = format!("cannot be nullable when x-kubernetes-list-type is {list}");
         errs.push(Error::forbidden(&at.child("nullable"), &why));
     }
-    if list == "map" { map_items(keys, items, path, errs) } else { set_items(items, &at, errs) }
+    if list == "map" { check_map_items(keys, items, path, errs) } else { check_set_items(items, &at, errs) }
 }
 
 fn check_type_extension(
@@ -67,7 +67,7 @@ fn check_type_extension(
 }
 
 /// Checks that the items of a set are atomic.
-fn set_items(items: &JSONSchemaProps, path: &Path, errs: &mut ErrorList) {
+fn check_set_items(items: &JSONSchemaProps, path: &Path, errs: &mut ErrorList) {
     const WHY: &str = "must be atomic as item of a list with x-kubernetes-list-type=set";
     let (name, given) = match items.type_.as_deref() {
         Some("array") => ("x-kubernetes-list-type", items.x_kubernetes_list_type.as_deref().unwrap_or("atomic")),
@@ -79,7 +79,7 @@ fn set_items(items: &JSONSchemaProps, path: &Path, errs: &mut ErrorList) {
     }
 }
 
-fn map_items(keys: &[String], items: &JSONSchemaProps, path: &Path, errs: &mut ErrorList) {
+fn check_map_items(keys: &[String], items: &JSONSchemaProps, path: &Path, errs: &mut ErrorList) {
     let at = path.child("x-kubernetes-list-map-keys");
     if keys.is_empty() {
         errs.push(Error::required(&at, "must not be empty if x-kubernetes-list-type is map"));
@@ -128,7 +128,7 @@ mod tests {
 
     fn errors(keys: &[String], items: JSONSchemaProps) -> ErrorList {
         let (items, mut errs) = (JSONSchemaProps { type_: Some("object".to_owned()), ..items }, ErrorList::new());
-        map_items(keys, &items, &Path::new("s"), &mut errs);
+        check_map_items(keys, &items, &Path::new("s"), &mut errs);
         errs
     }
 

@@ -22,7 +22,7 @@ pub(super) fn check(schema: &JSONSchemaProps, path: &Path, root: bool, errs: &mu
         first.any_of.take_if(|list| is_int_or_string(list));
     }
     for (of, at) in alternatives(&checked, path) {
-        junctor(of, outer, &at, errs);
+        check_alternative(of, outer, &at, errs);
     }
 }
 
@@ -42,7 +42,7 @@ fn is_int_or_string(list: &[JSONSchemaProps]) -> bool {
     *list == [of("integer"), of("string")]
 }
 
-fn only_checks(schema: &JSONSchemaProps, path: &Path, errs: &mut ErrorList) {
+fn forbid_structural_fields(schema: &JSONSchemaProps, path: &Path, errs: &mut ErrorList) {
     let is_nonempty = |text: &Option<String>| text.as_ref().is_some_and(|text| !text.is_empty());
     let is = |flag: Option<bool>| flag == Some(true);
     let adds = !matches!(schema.additional_properties, None | Some(JSONSchemaPropsOrBool::Bool(false)));
@@ -67,8 +67,8 @@ fn only_checks(schema: &JSONSchemaProps, path: &Path, errs: &mut ErrorList) {
 }
 
 /// Validates one alternative. `outer` is the enclosing schema, if the alternative is limited to its fields.
-fn junctor(schema: &JSONSchemaProps, outer: Option<&JSONSchemaProps>, path: &Path, errs: &mut ErrorList) {
-    only_checks(schema, path, errs);
+fn check_alternative(schema: &JSONSchemaProps, outer: Option<&JSONSchemaProps>, path: &Path, errs: &mut ErrorList) {
+    forbid_structural_fields(schema, path, errs);
     for (name, member) in schema.properties.iter().flatten() {
         let at = path.child("properties").key(name);
         if name == "metadata" {
@@ -78,7 +78,7 @@ fn junctor(schema: &JSONSchemaProps, outer: Option<&JSONSchemaProps>, path: &Pat
         if outer.is_some() && defined.is_none() {
             errs.push(Error::required(&declaration_path(&at), &format!("because it is defined in {at}")));
         }
-        junctor(member, defined, &at, errs);
+        check_alternative(member, defined, &at, errs);
     }
     if let Some(JSONSchemaPropsOrArray::Schema(items)) = &schema.items {
         let at = path.child("items");
@@ -86,10 +86,10 @@ fn junctor(schema: &JSONSchemaProps, outer: Option<&JSONSchemaProps>, path: &Pat
         if outer.is_some() && defined.is_none() {
             errs.push(Error::required(&declaration_path(&at), &format!("because it is defined in {at}")));
         }
-        junctor(items, defined, &at, errs);
+        check_alternative(items, defined, &at, errs);
     }
     for (of, at) in alternatives(schema, path) {
-        junctor(of, outer, &at, errs);
+        check_alternative(of, outer, &at, errs);
     }
 }
 

@@ -10,25 +10,25 @@ use api::k8s_openapi::apiextensions_apiserver::pkg::apis::apiextensions::v1::{JS
 use super::costs::Costs;
 use crate::cel::bounds;
 use crate::cel::estimate::estimate_rule;
-use crate::cel::{CheckError, Expression, Models, ResultType, is_typed, source};
+use crate::cel::{CheckError, Expression, ResultType, TypeEnvironment, is_typed, source};
 use crate::custom::rules::SCOPE;
 
 const REASONS: &[&str] = &["FieldValueDuplicate", "FieldValueForbidden", "FieldValueInvalid", "FieldValueRequired"];
 
 /// The effect of the enclosing lists and maps on a subschema's rules.
 #[derive(Clone, Copy)]
-pub(super) struct Enclosing<'a> {
+pub(super) struct EnclosingCollections<'a> {
     /// How often the value can occur in one object, if all enclosing lists and maps are bounded.
     times: Option<u64>,
     /// The outermost list whose items cannot be correlated with old ones.
     uncorrelatable: Option<&'a Path>,
 }
 
-impl<'a> Enclosing<'a> {
+impl<'a> EnclosingCollections<'a> {
     pub const NONE: Self = Self { times: Some(1), uncorrelatable: None };
 
     /// Returns the context for the items of a list, or the values of a map.
-    pub fn and(self, schema: &JSONSchemaProps, path: &'a Path) -> Self {
+    pub fn descend_into(self, schema: &JSONSchemaProps, path: &'a Path) -> Self {
         let keyed = schema.items.is_none() || schema.x_kubernetes_list_type.as_deref() == Some("map");
         Self {
             times: self.times.zip(bounds::declared(schema)).map(|(outer, inner)| outer.saturating_mul(inner)),
@@ -41,7 +41,7 @@ pub(super) fn check(
     schema: &JSONSchemaProps,
     path: &Path,
     root: bool,
-    enclosing: Enclosing<'_>,
+    enclosing: EnclosingCollections<'_>,
     costs: &mut Costs,
     errs: &mut ErrorList,
 ) {
@@ -49,16 +49,16 @@ pub(super) fn check(
     for (at, rule) in schema.x_kubernetes_validations.iter().flatten().enumerate() {
         let path = path.child("x-kubernetes-validations").index(at);
         let at = path.child("rule");
-        let estimate = |text, wanted| cost(text, wanted, &models(rule, schema), schema, root);
+        let estimate = |text, wanted| cost(text, wanted, &rule_variable_types(rule, schema), schema, root);
         match estimate(&rule.rule, ResultType::Bool) {
             _ if rule.rule.trim().is_empty() => errs.push(Error::required(&at, "rule is not specified")),
             Err(why) => errs.push(invalid_rule(rule, &at, &why)),
             Ok(cost) => {
                 costs.add(cost.saturating_mul(*times), &path, "rule", errs);
-                transition(rule, enclosing, &path, errs);
+                check_transition_rule(rule, enclosing, &path, errs);
             }
         }
-        violation_fields(rule, schema, &path, errs);
+        check_message_fields(rule, schema, &path, errs);
         let Some(message) = rule.message_expression.as_ref().filter(|text| !text.is_empty()) else { continue };
         let at = path.child("messageExpression");
         match estimate(message, ResultType::String) {
@@ -71,8 +71,13 @@ pub(super) fn check(
     }
 }
 
-fn transition(rule: &ValidationRule, enclosing: Enclosing<'_>, path: &Path, errs: &mut ErrorList) {
-    let uses_old_self = || Expression::compile(&rule.rule, SCOPE).is_ok_and(|rule| rule.names("oldSelf"));
+fn check_transition_rule(
+    rule: &ValidationRule,
+    enclosing: EnclosingCollections<'_>,
+    path: &Path,
+    errs: &mut ErrorList,
+) {
+    let uses_old_self = || Expression::compile(&rule.rule, SCOPE).is_ok_and(|rule| rule.refers_to("oldSelf"));
     if let Some(list) = enclosing.uncorrelatable.filter(|_| uses_old_self()) {
         let why = format!("oldSelf cannot be used on the uncorrelatable portion of the schema within {list}");
         errs.push(Error::invalid(&path.child("rule"), rule.rule.as_str(), &why));
@@ -84,7 +89,7 @@ fn transition(rule: &ValidationRule, enclosing: Enclosing<'_>, path: &Path, errs
 }
 
 /// Validates the fields that describe a violation, such as `message` and `fieldPath`.
-fn violation_fields(rule: &ValidationRule, schema: &JSONSchemaProps, path: &Path, errs: &mut ErrorList) {
+fn check_message_fields(rule: &ValidationRule, schema: &JSONSchemaProps, path: &Path, errs: &mut ErrorList) {
     let message = rule.message.clone().unwrap_or_default();
     let has_line_break = |text: &str| text.trim().contains(['\n', '\r']);
     let at = path.child("message");
@@ -98,34 +103,36 @@ fn violation_fields(rule: &ValidationRule, schema: &JSONSchemaProps, path: &Path
     if let Some(reason) = rule.reason.as_deref().filter(|reason| !REASONS.contains(reason)) {
         errs.push(Error::not_supported(&path.child("reason"), reason, REASONS));
     }
-    if let Some(field) =
-        rule.field_path.as_deref().filter(|field| field.ends_with(['.', ' ']) || below(schema, field).is_none())
+    if let Some(field) = rule
+        .field_path
+        .as_deref()
+        .filter(|field| field.ends_with(['.', ' ']) || schema_at_path(schema, field).is_none())
     {
         errs.push(Error::invalid(&path.child("fieldPath"), field, "must be a valid path"));
     }
 }
 
-fn below<'s>(schema: &'s JSONSchemaProps, path: &str) -> Option<&'s JSONSchemaProps> {
+fn schema_at_path<'s>(schema: &'s JSONSchemaProps, path: &str) -> Option<&'s JSONSchemaProps> {
     path.parse::<JsonPath>().ok()?.fields()?.into_iter().try_fold(schema, |of, name| match &of.properties {
         Some(fields) => fields.get(name),
         None => crate::json_schema::element(of).filter(|_| of.items.is_none()),
     })
 }
 
-fn models<'s>(rule: &ValidationRule, schema: &'s JSONSchemaProps) -> Models<'s> {
-    let mut models = Models::default();
-    models.name_by_schema("self", schema);
+fn rule_variable_types<'s>(rule: &ValidationRule, schema: &'s JSONSchemaProps) -> TypeEnvironment<'s> {
+    let mut models = TypeEnvironment::default();
+    models.declare_with_schema("self", schema);
     if rule.optional_old_self == Some(true) {
-        models.optional_by_schema("oldSelf", schema);
+        models.declare_optional("oldSelf", schema);
     } else {
-        models.name_by_schema("oldSelf", schema);
+        models.declare_with_schema("oldSelf", schema);
     }
     models
 }
 
 /// Type-checks a rule, which must return a boolean, or a message expression, which must return a string.
-fn compile(text: &str, wanted: ResultType, models: &Models<'_>) -> Result<(), String> {
-    models.admit(text, SCOPE, wanted).map_err(|error| match (wanted, error) {
+fn compile(text: &str, wanted: ResultType, models: &TypeEnvironment<'_>) -> Result<(), String> {
+    models.validate_expression(text, SCOPE, wanted).map_err(|error| match (wanted, error) {
         (ResultType::Bool, CheckError::WrongType { .. }) => "cel expression must evaluate to a bool".to_owned(),
         (ResultType::Bool, CheckError::Compile(error)) => error.to_string(),
         (_, CheckError::WrongType { .. }) => "messageExpression must evaluate to a string".to_owned(),
@@ -137,7 +144,7 @@ fn compile(text: &str, wanted: ResultType, models: &Models<'_>) -> Result<(), St
 fn cost(
     text: &str,
     wanted: ResultType,
-    models: &Models<'_>,
+    models: &TypeEnvironment<'_>,
     schema: &JSONSchemaProps,
     root: bool,
 ) -> Result<u64, String> {
@@ -173,7 +180,7 @@ mod tests {
             &serde_json::from_value(schema).expect("a schema"),
             &Path::default(),
             true,
-            Enclosing::NONE,
+            EnclosingCollections::NONE,
             &mut Costs::default(),
             &mut errs,
         );
@@ -249,7 +256,7 @@ mod tests {
             x_kubernetes_validations: Some(vec![ValidationRule { rule: "true".to_owned(), ..Default::default() }; 300]),
             ..Default::default()
         };
-        let (unbounded, mut errs) = (Enclosing { times: None, uncorrelatable: None }, ErrorList::new());
+        let (unbounded, mut errs) = (EnclosingCollections { times: None, uncorrelatable: None }, ErrorList::new());
         super::check(&schema, &Path::default(), false, unbounded, &mut Costs::default(), &mut errs);
         assert!(errs.is_empty(), "{errs}");
     }

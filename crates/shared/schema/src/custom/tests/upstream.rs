@@ -160,7 +160,7 @@ fn nulls_in_maps_and_lists() {
     let one = || with(of("integer"), "default", 1);
     let object = json!({"a": {"x": null}, "b": {"x": null}, "c": [null]});
     let custom = custom(fields(json!({"a": map(of("integer")), "b": map(one()), "c": list(one())})));
-    assert_eq!(custom.refreshed(&object), json!({"a": {}, "b": {"x": 1}, "c": [1]}));
+    assert_eq!(custom.prune_and_default(&object), json!({"a": {}, "b": {"x": 1}, "c": [1]}));
 }
 
 #[test]
@@ -169,7 +169,7 @@ fn defaults_of_defaults_are_bounded() {
     let custom = custom(many(many(many(of("object")))));
     assert_eq!(custom.default(&mut json!({})), Err(TooManyDefaults));
     assert_eq!(custom.default(&mut json!({"a": [{}]})), Ok(()));
-    assert_eq!(custom.refreshed(&json!({"unknown": 1})), json!({}));
+    assert_eq!(custom.prune_and_default(&json!({"unknown": 1})), json!({}));
 }
 
 #[test]
@@ -222,7 +222,7 @@ fn metadata_has_its_description_already() {
 fn a_list_preserves_the_unknown_fields_of_its_items() {
     let lists = with(list(list(fields(json!({"known": of("object")})))), "x-kubernetes-preserve-unknown-fields", true);
     let stored = json!({"a": [[{"x": 1, "known": {"x": 1}}]]});
-    assert_eq!(custom(fields(json!({"a": lists}))).refreshed(&stored), json!({"a": [[{"x": 1, "known": {}}]]}));
+    assert_eq!(custom(fields(json!({"a": lists}))).prune_and_default(&stored), json!({"a": [[{"x": 1, "known": {}}]]}));
 }
 
 #[test]
@@ -256,10 +256,10 @@ fn defaults_lose_unknown_metadata_fields() {
 fn malformed_stored_metadata_is_dropped() {
     let custom = custom(fields(json!({"spec": resource()})));
     let metadata = json!({"unknown": 1, "annotations": {"a": 1}, "labels": {"a": "x y"}, "generation": null});
-    let read = custom.refreshed(&json!({"metadata": metadata, "spec": {"metadata": metadata}}));
+    let read = custom.prune_and_default(&json!({"metadata": metadata, "spec": {"metadata": metadata}}));
     assert_eq!(read["metadata"], json!({"labels": {"a": "x y"}, "generation": 1}));
     assert_eq!(read["spec"]["metadata"], json!({"labels": {"a": "x y"}}));
-    assert!(!custom.is_current(&json!({"metadata": {"generation": 1, "annotations": {"a": 1}}})));
+    assert!(!custom.is_pruned_and_defaulted(&json!({"metadata": {"generation": 1, "annotations": {"a": 1}}})));
 }
 
 #[test]

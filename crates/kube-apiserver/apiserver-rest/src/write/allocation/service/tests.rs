@@ -23,7 +23,7 @@ fn a_service_holds_each_number_once() {
         {"nodePort": 30000, "protocol": "TCP"}, {"nodePort": 30000, "protocol": "UDP"}, {"port": 1},
     ]}});
     assert_eq!(
-        (cluster_ips::of(&service), ports_of(&service)),
+        (cluster_ips::addresses_of(&service), ports_of(&service)),
         (vec![IpAddr::from([10, 0, 0, 1])], vec![30000, 30007])
     );
 }

@@ -32,8 +32,8 @@ impl Cluster {
             Some(leader) => (leader.shared.clone(), leader.conf()),
             None => return Err("nobody leads".to_owned()),
         };
-        self.compare(&first, &conf.voters)?;
-        self.compare(&first, &conf.learners)?;
+        self.compare_member_data(&first, &conf.voters)?;
+        self.compare_member_data(&first, &conf.learners)?;
         let now = self.now + 1;
         let outcome = read(&first, &Keys::all(), At::Latest);
         let request = history::Request::Range(history::Range { keys: Keys::all(), limit: 0 }, At::Latest);
@@ -46,12 +46,12 @@ impl Cluster {
         if !report.is_clean() {
             return Err(report.to_string());
         }
-        self.count();
+        self.record_stats();
         Ok(self.stats)
     }
 
     /// Checks that members which applied the same entries hold the same data.
-    fn compare(&self, with: &Arc<SharedState>, ids: &[u64]) -> Result<(), String> {
+    fn compare_member_data(&self, with: &Arc<SharedState>, ids: &[u64]) -> Result<(), String> {
         let expected = with.state.read();
         for member in self.members.iter().filter(|m| ids.contains(&m.id) && !Arc::ptr_eq(&m.shared, with)) {
             let state = member.shared.state.read();
@@ -62,7 +62,7 @@ impl Cluster {
         Ok(())
     }
 
-    fn count(&mut self) {
+    fn record_stats(&mut self) {
         let answered = |o: &&history::Operation| matches!(o.outcome, history::Outcome::Answered { .. });
         let all = self.history.operations.len();
         let answered = self.history.operations.iter().filter(answered).count();
@@ -70,8 +70,8 @@ impl Cluster {
         self.stats.add("operations answered", number(answered));
         self.stats.add("operations not answered", number(all - answered));
         self.stats.add("messages dropped", self.network.dropped);
-        self.stats.add("elections", number(self.checks.elections()));
-        self.stats.add("entries", self.checks.entries());
+        self.stats.add("elections", number(self.checks.election_count()));
+        self.stats.add("entries", self.checks.last_applied_index());
         self.stats.add("changes of members", self.operator.done);
     }
 }

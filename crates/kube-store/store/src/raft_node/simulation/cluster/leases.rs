@@ -8,12 +8,12 @@ use crate::pb::etcdserverpb as pb;
 use crate::pb::kvraft::command::Op;
 use crate::raft_node::handle::Proposal;
 use crate::raft_node::input::Input;
-use crate::raft_node::simulation::clients::permit;
+use crate::raft_node::simulation::clients::dummy_permit;
 use crate::raft_node::simulation::injected_bug::InjectedBug;
 
 /// The longest interval between two checks for expired leases.
 const MAX_CHECK_INTERVAL: u64 = 60;
-const DELAY: u64 = 20;
+const MAX_REVOCATION_DELAY_MS: u64 = 20;
 
 impl Cluster {
     /// Sets the lessors' clocks. They have no drift, because leases depend only on durations.
@@ -28,7 +28,7 @@ impl Cluster {
         let member = &mut self.members[n];
         if member.leads() && member.expire_at <= now {
             member.expire_at = now + self.rng.within(1..MAX_CHECK_INTERVAL);
-            let (term, arrives_at) = (member.shared.status.term(), now + self.rng.within(0..DELAY));
+            let (term, arrives_at) = (member.shared.status.term(), now + self.rng.within(0..MAX_REVOCATION_DELAY_MS));
             let expired = member.shared.lessor.expired_now();
             self.stats.add("leases found to have run out", u64::try_from(expired.len()).expect("a few"));
             member.expired.extend(expired.into_iter().map(|id| (arrives_at, term, id)));
@@ -37,8 +37,8 @@ impl Cluster {
             let op = Principal::Member.attach_to(Op::LeaseRevoke(pb::LeaseRevokeRequest { id }));
             // The result is ignored, because the next check finds the lease again if this fails.
             let required_term = (self.bug != Some(InjectedBug::ForwardLeaseExpiry)).then_some(term);
-            let proposal = Proposal { op, required_term, answer: oneshot::channel().0, _permit: permit() };
-            self.input(n, Input::Propose(proposal))?;
+            let proposal = Proposal { op, required_term, answer: oneshot::channel().0, _permit: dummy_permit() };
+            self.send_input(n, Input::Propose(proposal))?;
         }
         Ok(())
     }
