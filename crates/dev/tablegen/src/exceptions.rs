@@ -25,8 +25,9 @@ pub(crate) const UNMARKED_GATES: &[(&str, &str, &str)] = &[
     ("api.storage.v1.CSINode", "status", "CSIVolumeHealth"),
 ];
 
-/// Fields of the oldest version whose gates can be switched. The API server drops them while the gate is off.
+/// Fields of the oldest version that the API server drops while their gate is off, except from stored objects.
 pub(crate) const SWITCHED_FIELDS: &[(&str, &str, &str)] = &[
+    ("api.core.v1.PodStatus", "nodeAllocatableResourceClaimStatuses", "DRANodeAllocatableResources"),
     ("api.core.v1.VolumeProjection", "clusterTrustBundle", "ClusterTrustBundleProjection"),
     ("api.core.v1.VolumeProjection", "podCertificate", "PodCertificateRequest"),
     ("api.storage.v1.CSIDriverSpec", "preventPodSchedulingIfMissing", "VolumeLimitScaling"),

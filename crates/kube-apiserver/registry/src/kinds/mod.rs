@@ -160,7 +160,7 @@ mod tests {
     use serde_json::{Value, json};
 
     use super::*;
-    use crate::Decoded;
+    use crate::strategy::Decoded;
 
     #[test]
     fn zero_values_are_filled_for_every_row() {

@@ -201,7 +201,6 @@ fn round_amounts(status: &mut PodStatus) {
 
 /// Fields whose feature gates are off in 1.36.
 fn drop_gated(status: &mut PodStatus) {
-    status.node_allocatable_resource_claim_statuses = None;
     for container in containers(status) {
         container.volume_mounts.iter_mut().flatten().for_each(|mount| mount.volume_status = None);
     }
