@@ -25,8 +25,9 @@ pub(crate) const GATES_WITHOUT_MARKER: &[(&str, &str, &str)] = &[
     ("api.storage.v1.CSINode", "status", "CSIVolumeHealth"),
 ];
 
-/// Fields of the oldest version whose gates can be switched. The API server drops them while the gate is off.
-pub(crate) const SWITCHABLE_GATED_FIELDS: &[(&str, &str, &str)] = &[
+/// Fields of the oldest version that the API server drops while their gate is off, except from stored objects.
+pub(crate) const OLDER_GATED_FIELDS: &[(&str, &str, &str)] = &[
+    ("api.core.v1.PodStatus", "nodeAllocatableResourceClaimStatuses", "DRANodeAllocatableResources"),
     ("api.core.v1.VolumeProjection", "clusterTrustBundle", "ClusterTrustBundleProjection"),
     ("api.core.v1.VolumeProjection", "podCertificate", "PodCertificateRequest"),
     ("api.storage.v1.CSIDriverSpec", "preventPodSchedulingIfMissing", "VolumeLimitScaling"),

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use crate::error::Result;
-use crate::exceptions::SWITCHABLE_GATED_FIELDS;
+use crate::exceptions::OLDER_GATED_FIELDS;
 use crate::upstream::Upstream;
 
 pub(crate) fn rows(upstream: &Upstream) -> Result<Vec<String>> {
@@ -11,7 +11,7 @@ pub(crate) fn rows(upstream: &Upstream) -> Result<Vec<String>> {
     for field in upstream.added.iter().chain(&upstream.removed) {
         rows.extend(field.gate.iter().map(|gate| (&*field.definition, &*field.name, format!("gate {gate}"))));
     }
-    for &(definition, name, gate) in SWITCHABLE_GATED_FIELDS {
+    for &(definition, name, gate) in OLDER_GATED_FIELDS {
         rows.extend(upstream.go.field(definition, name).map(|_| (definition, name, format!("gate {gate}"))));
     }
     let properties = upstream.properties()?;
