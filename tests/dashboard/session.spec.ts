@@ -1,3 +1,4 @@
+import { readFile } from "node:fs/promises";
 import { expect } from "@playwright/test";
 import { kubectl, run } from "./cluster";
 import { test } from "./fixtures";
@@ -74,6 +75,9 @@ test("the page recovers from a hung and a restarted API server", async ({
     await expect(banner).toBeVisible();
     await expect(row(page, "before")).toBeVisible();
   } finally {
+    // `up` restarts nothing until the last thread of the killed process has exited.
+    const state = () => readFile(`/proc/${String(server.pid)}/status`, "utf8").catch(() => "gone");
+    await expect.poll(state).toMatch(/^gone$|State:\tZ.*Threads:\t1\n/s);
     await run("coxswain", ["up", "--no-restart"]);
   }
   await kubectl(`delete configmap before -n ${namespace}`);
