@@ -14,8 +14,8 @@ const MAX_SOCKET_PATH: usize = 104;
 const FORBIDDEN_PATH_CHARS: [char; 6] = [':', ',', '%', '"', '\\', '\n'];
 /// The snapshot that `down` takes of a Lease store in `--etcd-servers-overrides`.
 pub const LEASE_SNAPSHOT: &str = "lease-store-snapshot.db";
-/// The cluster's entries, other than kubeconfigs, in the order of deletion. The record is last, so that a failed
-/// deletion can be repeated.
+/// The files and directories of a cluster, other than kubeconfigs, in the order of deletion. `cluster.json` is last,
+/// so that a failed deletion can be repeated.
 const ENTRIES: [&str; 27] = [
     "nodes",
     "volumes",

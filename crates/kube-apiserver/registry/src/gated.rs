@@ -69,14 +69,16 @@ impl Erased for GatedStrategy {
         if self.restore_omitted_pod_fields(new, old, ctx) {
             decoded.forget_new();
         }
-        self.rules.prepare_update(new, old, ctx, decoded)?;
-        // A write of the main resource keeps the stored status, including the fields that the Rust types lack.
+        // Encoding loses the stored fields that the Rust types lack. They are gated, so `new` has them only if they were
+        // copied from `old`. A write of the main resource also keeps the stored status.
+        let mut kept = Vec::new();
         if !ctx.status {
-            fields::find(self.kind, old)
-                .iter()
-                .filter(|field| field.is_in_status())
-                .for_each(|field| field.restore(new));
+            kept = fields::find(self.kind, new);
+            kept.retain(|field| !field.is_in_status() && !self.features.is_named_on(field.gate));
+            kept.extend(fields::find(self.kind, old).into_iter().filter(|field| field.is_in_status()));
         }
+        self.rules.prepare_update(new, old, ctx, decoded)?;
+        kept.iter().for_each(|field| field.restore(new));
         Ok(())
     }
 

@@ -16,8 +16,8 @@ use tokio_util::sync::CancellationToken;
 
 /// A connection that sends no request headers within this time is closed.
 const HEADER_TIMEOUT: Duration = Duration::from_secs(10);
-/// Load balancers probe from only a few addresses. A further connection closes an old one, because any pod can hold
-/// connections open.
+/// Load balancers probe from only a few addresses. Beyond this limit, a new connection closes an old one, so that a pod
+/// cannot lock the probes out by holding connections open.
 const MAX_CONNECTIONS: usize = 64;
 
 #[derive(Debug, Clone, PartialEq, Eq)]

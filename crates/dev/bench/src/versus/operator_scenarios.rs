@@ -34,7 +34,7 @@ const OPENAPI_READS: usize = 10;
 pub(super) const LEADERS: usize = 30;
 const RENEWALS: usize = 100;
 
-/// Each step builds on the earlier ones, so only the Helm releases can be left out.
+/// Measures CRDs, custom resources and then Helm releases. Each builds on the one before, so only the last is optional.
 pub async fn measure_operator_load(plane: &ControlPlane, flags: &Flags) -> Result<Figures> {
     let set = CrdSet::read(flags.crd_dir.as_deref().context("--crd-dir is not set")?)?;
     let (sizes, settle) = (&flags.sizes, Duration::from_secs(flags.sizes.settle_seconds));

@@ -56,7 +56,7 @@ fn policy(a: &Attributes<'_>, object: &Value, pod: &Value) -> Option<Policy> {
     Some(settings.defaults.with_namespace_labels(|key| namespace.as_deref().and_then(|n: &Entry| n.label(key))).0)
 }
 
-/// Returns the standard to check. Messages and metrics show the one that the namespace names.
+/// Adjusts the namespace's standard to this server's version. Messages and metrics show the unadjusted one.
 fn effective_standard(a: &Attributes<'_>, standard: Standard) -> Standard {
     standard.for_server_version(a.listers.builtin().features.version())
 }

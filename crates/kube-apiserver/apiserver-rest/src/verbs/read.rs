@@ -248,8 +248,8 @@ pub(super) async fn select_objects(
     Ok(page)
 }
 
-/// Lists the latest revision. If the cache does not catch up, it reads the store, but only for a short list: a busy
-/// server's cache lags too, and cannot spare the memory.
+/// Lists the latest revision. If the cache does not catch up, only a short list is read from the store: the cause may be
+/// an overloaded API server, which has no memory for a long one.
 async fn list_latest(read: &Read<'_>, selection: &Selection, limit: usize) -> Result<Snapshot, ApiError> {
     let Read { resource, .. } = *read;
     resource.prepare_list(&read.request.info.namespace).await?;

@@ -71,7 +71,7 @@ pub(super) struct Lane {
 #[derive(Debug)]
 pub(super) struct BacklogFull;
 
-/// The queued Events of each lane. A lane has an entry for exactly as long as its writer task runs.
+/// The queue of Events of each writer task. An entry exists for exactly as long as its task runs.
 type Lanes = BTreeMap<u64, VecDeque<QueuedEvent>>;
 
 #[derive(Default)]

@@ -85,7 +85,8 @@ impl Worker {
     }
 }
 
-/// Refuses to move a node back to an obsolete cluster, or away from a running one, whose state is then `current`.
+/// Refuses to move a node back to an obsolete cluster, or away from a running one. `current` is the state of the
+/// node's present cluster, if that still answers.
 fn check_successor(known: &ClusterState, target: &ClusterState, current: Option<&ClusterState>) -> anyhow::Result<()> {
     ensure!(!known.is_restored_since(target), "that server belongs to the cluster from before the last restore");
     ensure!(
