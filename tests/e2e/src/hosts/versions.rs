@@ -10,7 +10,6 @@ use crate::cluster::contains;
 
 /// The commit of release 0.2.0.
 const OLD_RELEASE: &str = "5fa2c5be";
-const FIRST_WITH_1_37: &str = "edc004fe";
 const CP: &str = "cp-1";
 const WORKER: &str = "node-1";
 const STORED: &str = "kubectl -n kube-system get configmap kubeadm-config -o yaml";
@@ -53,12 +52,9 @@ fn containers(h: &Hosts) -> anyhow::Result<Vec<String>> {
 }
 
 /// Creates a cluster of two hosts from the package of an earlier release.
-fn create_from(h: &Hosts, commit: &str, configuration: &str) -> anyhow::Result<()> {
-    let releases = std::env::var("COXSWAIN_RELEASE").context("run hack/test hosts")?;
-    let old = releases.split(':').find(|path| path.contains(commit));
+fn create_from(h: &Hosts, package: &str, configuration: &str) -> anyhow::Result<()> {
     h.clear()?;
-    let package = h.shared().join("coxswain_0_any.deb");
-    std::fs::copy(old.with_context(|| format!("COXSWAIN_RELEASE lacks {commit}"))?, package)?;
+    std::fs::copy(package, h.shared().join("coxswain_0_any.deb"))?;
     std::fs::write(h.shared().join("kubeadm.yaml"), configuration)?;
     h.package("1")?;
     for host in [CP, WORKER] {
@@ -70,7 +66,9 @@ fn create_from(h: &Hosts, commit: &str, configuration: &str) -> anyhow::Result<(
 }
 
 pub fn versions_of_an_upgraded_cluster_change_only_on_request(h: &Hosts) -> anyhow::Result<()> {
-    create_from(h, OLD_RELEASE, CONFIGURATION)?;
+    let releases = std::env::var("COXSWAIN_RELEASE").context("run hack/test hosts")?;
+    let old = releases.split(':').find(|path| path.contains(OLD_RELEASE));
+    create_from(h, old.context("COXSWAIN_RELEASE lacks the last release")?, CONFIGURATION)?;
     let (inventory, before) = (Inventory::create(h)?, containers(h)?);
     ensure!(!before.concat().is_empty(), "no containers were found");
     let step = |version: &str, work: &dyn Fn() -> anyhow::Result<()>| {
@@ -97,7 +95,8 @@ pub fn fields_of_1_37_cause_no_rollout_in_an_upgrade(h: &Hosts) -> anyhow::Resul
         -o custom-columns=:metadata.name,:metadata.uid,:status.containerStatuses[*].containerID";
     let gate = "apiServer: {extraArgs: [{name: feature-gates, value: EmptyDirVolumeMode=true}]}\n";
     let configuration = CONFIGURATION.replace("failSwapOn", "featureGates: {EmptyDirVolumeMode: true}\nfailSwapOn");
-    create_from(h, FIRST_WITH_1_37, &(configuration + gate))?;
+    let package = std::env::var("COXSWAIN_FIRST_WITH_1_37").context("run hack/test hosts")?;
+    create_from(h, &package, &(configuration + gate))?;
     for kind in ["Deployment", "StatefulSet", "DaemonSet"] {
         let (name, labels) = (kind.to_lowercase(), format!("{{mode: {kind}}}"));
         let spec = format!(
