@@ -248,4 +248,29 @@ mod tests {
             .map(|epoch| ClusterState { epoch: epoch.into(), ..ClusterState::default() });
         assert!(new.is_restored_since(&old) && !old.is_restored_since(&new) && !new.is_restored_since(&new));
     }
+
+    #[test]
+    fn stored_values_of_earlier_releases_are_migrated_but_new_input_is_refused() -> anyhow::Result<()> {
+        let mut old = crate::config::tests::host(true);
+        old.cluster.certificate_validity_period = "PT48H".into();
+        old.kubelet["tracing"] = 1.into();
+        old.proxy = json!({"apiVersion": "kubeproxy.config.k8s.io/v1alpha1", "iptables": {"syncPeriod": "1 min"}});
+        assert!(old.validate().is_err() && crate::component_configs::check(&old).is_err());
+
+        let dir = tempfile::tempdir()?;
+        std::fs::write(dir.path().join("host.json"), json!(old).to_string())?;
+        let map = json!({"data": {
+            "ClusterConfiguration": json!(old.cluster).to_string(),
+            "KubeletConfiguration": old.kubelet.to_string(),
+            "KubeProxyConfiguration": old.proxy.to_string(),
+        }});
+        for host in [Host::of_release(dir.path())?.expect("written above"), with_config(&old, &map)?] {
+            host.validate().and_then(|()| crate::component_configs::check(&host))?;
+            assert_eq!(
+                (host.certificate_validity().as_hours(), &host.proxy["iptables"]["syncPeriod"]),
+                (48, &json!("1m"))
+            );
+        }
+        Ok(())
+    }
 }

@@ -37,33 +37,6 @@ mod tests {
     use crate::config::{Arg, Cluster};
 
     #[test]
-    fn stored_values_of_earlier_releases_are_migrated_but_new_input_is_refused() -> anyhow::Result<()> {
-        let mut old = crate::config::tests::host(true);
-        old.cluster.certificate_validity_period = "PT48H".into();
-        old.kubelet["tracing"] = 1.into();
-        old.proxy = json!({"apiVersion": "kubeproxy.config.k8s.io/v1alpha1", "iptables": {"syncPeriod": "1 min"}});
-        assert!(old.validate().is_err() && crate::component_configs::check(&old).is_err());
-
-        let dir = tempfile::tempdir()?;
-        std::fs::write(dir.path().join("host.json"), json!(old).to_string())?;
-        let map = json!({"data": {
-            "ClusterConfiguration": json!(old.cluster).to_string(),
-            "KubeletConfiguration": old.kubelet.to_string(),
-            "KubeProxyConfiguration": old.proxy.to_string(),
-        }});
-        for host in
-            [Host::of_release(dir.path())?.expect("written above"), crate::cluster_state::with_config(&old, &map)?]
-        {
-            host.validate().and_then(|()| crate::component_configs::check(&host))?;
-            assert_eq!(
-                (host.certificate_validity().as_hours(), &host.proxy["iptables"]["syncPeriod"]),
-                (48, &json!("1m"))
-            );
-        }
-        Ok(())
-    }
-
-    #[test]
     fn subnets_are_plain_lines_and_json_is_converted_without_loss() {
         for cidrs in ["10.244.0.0/16", "fd00:244::/56", "10.244.0.0/16,fd00:244::/56", "2001:db8::/56,10.0.0.0/16"] {
             let mut cluster = Cluster::default();
