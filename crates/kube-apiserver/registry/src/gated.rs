@@ -74,7 +74,7 @@ impl Erased for GatedStrategy {
         let mut kept = Vec::new();
         if !ctx.status {
             kept = fields::find(self.kind, new);
-            kept.retain(|field| !field.is_in_status() && !self.features.is_named_on(field.gate));
+            kept.retain(|field| !field.is_in_status() && !self.features.is_on_by_name(field.gate));
             kept.extend(fields::find(self.kind, old).into_iter().filter(|field| field.is_in_status()));
         }
         self.rules.prepare_update(new, old, ctx, decoded)?;
