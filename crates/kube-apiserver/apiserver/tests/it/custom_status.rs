@@ -27,8 +27,10 @@ async fn compare(c: &Client, is_patch: bool, change: &Value) -> u16 {
         let path = format!("{TABS}/a/status?fieldManager=operator&{query}");
         let (code, mut got) = if is_patch { c.patch(&path, "merge", change).await } else { c.put(&path, &whole).await };
         got["metadata"]["resourceVersion"].take();
-        for manager in got["metadata"]["managedFields"].as_array_mut().into_iter().flatten() {
-            manager["time"].take();
+        // The entries are ordered by their time, and a second may pass between the two requests.
+        if let Some(managers) = got["metadata"]["managedFields"].as_array_mut() {
+            managers.iter_mut().for_each(|manager| manager["time"] = Value::Null);
+            managers.sort_by_key(Value::to_string);
         }
         results.push((code, got));
     }
