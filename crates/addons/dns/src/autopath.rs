@@ -15,8 +15,8 @@ use parking_lot::RwLock;
 pub struct Autopath {
     /// `svc.<zone>`.
     services: Name,
-    /// The search domains after a pod's own namespace. The last is the DNS root.
-    common_domains: Vec<Name>,
+    /// The search domains of the nodes, which follow the cluster's in a pod's search path.
+    pub(crate) node_searches: RwLock<Vec<Name>>,
     /// The number of pods by address and namespace.
     pod_counts: RwLock<HashMap<(IpAddr, Vec<u8>), PodCounts>>,
 }
@@ -28,12 +28,12 @@ struct PodCounts {
 }
 
 impl Autopath {
-    /// `node_searches` holds the search domains of the nodes.
-    pub fn new(zone: &Name, node_searches: Vec<Name>) -> anyhow::Result<Self> {
-        let services = zone.prepend_label("svc")?;
-        let common_domains =
-            [services.clone(), zone.clone()].into_iter().chain(node_searches).chain([Name::root()]).collect();
-        Ok(Self { services, common_domains, pod_counts: RwLock::default() })
+    pub fn new(zone: &Name) -> anyhow::Result<Self> {
+        Ok(Self {
+            services: zone.prepend_label("svc")?,
+            node_searches: RwLock::default(),
+            pod_counts: RwLock::default(),
+        })
     }
 
     pub fn apply_pod_change(&self, change: &Change<Pod>) {
@@ -84,7 +84,8 @@ impl Autopath {
             return Vec::new();
         }
         let under = |domain| Name::from_labels(short.iter().copied()).ok()?.append_domain(domain).ok();
-        self.common_domains.iter().filter_map(under).collect()
+        let cluster = [self.services.clone(), self.services.base_name()];
+        cluster.iter().chain(&*self.node_searches.read()).chain([&Name::root()]).filter_map(under).collect()
     }
 }
 
@@ -127,7 +128,8 @@ mod tests {
     }
 
     fn remaining_names(changes: &[Change<Pod>], client: &str, queried: &str) -> String {
-        let paths = Autopath::new(&name("k.local."), vec![name("corp.example.")]).expect("a short zone");
+        let paths = Autopath::new(&name("k.local.")).expect("a short zone");
+        paths.node_searches.write().push(name("corp.example."));
         changes.iter().for_each(|change| paths.apply_pod_change(change));
         let exists = |service: &Name| *service == name("db.shop.svc.k.local.");
         let names = paths.remaining_names(client.parse().expect("an address"), &name(queried), exists);

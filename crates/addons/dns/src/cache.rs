@@ -70,6 +70,10 @@ impl Cache {
         entries.insert(question, CacheEntry { message: message.clone(), since: now, until });
     }
 
+    pub fn clear(&self) {
+        self.entries.lock().clear();
+    }
+
     /// Returns the numbers of unexpired positive and negative responses.
     pub(crate) fn count_responses(&self, now: Instant) -> (i64, i64) {
         let (mut positive, mut negative) = (0, 0);

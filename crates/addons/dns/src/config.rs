@@ -1,6 +1,6 @@
 //! Flags, checked before anything is started.
 
-use std::net::{IpAddr, SocketAddr};
+use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -10,9 +10,7 @@ use daemon::flags::BooleanArg as _;
 use hickory_proto::rr::Name;
 use ipnet::IpNet;
 
-use crate::resolv_conf;
-
-const DNS_PORT: u16 = 53;
+use crate::resolv_conf::server_address;
 
 /// The cluster DNS server: resolves Service and pod names and forwards other queries
 #[derive(Debug, Clone, clap::Parser)]
@@ -58,10 +56,9 @@ pub struct Config {
     pub bind_addresses: Vec<SocketAddr>,
     pub allow_from: Vec<IpNet>,
     pub cluster_domain: Name,
-    pub upstreams: Vec<SocketAddr>,
+    pub resolv_conf: Option<PathBuf>,
     pub stubs: Vec<(Name, SocketAddr)>,
-    /// The nodes' search domains, if `--autopath` is set.
-    pub autopath: Option<Vec<Name>>,
+    pub autopath: bool,
     pub metrics_address: Option<SocketAddr>,
     pub lameduck: Duration,
 }
@@ -73,11 +70,10 @@ impl Config {
         ensure!(!bind_addresses.is_empty(), "--bind-address: at least one address is required");
         let metrics = &flags.metrics_bind_address;
         let parsed = || metrics.parse().with_context(|| format!("--metrics-bind-address: invalid address {metrics:?}"));
-        let resolv_conf = read_resolv_conf(&flags.resolv_conf);
         Ok(Self {
             cluster_domain: parse_domain(&flags.cluster_domain)?,
-            upstreams: upstreams(&resolv_conf, &bind_addresses),
-            autopath: flags.autopath.then(|| resolv_conf::search_domains(&resolv_conf)),
+            resolv_conf: (!flags.resolv_conf.is_empty()).then(|| flags.resolv_conf.into()),
+            autopath: flags.autopath,
             stubs: flags
                 .stub_domains
                 .iter()
@@ -94,8 +90,7 @@ impl Config {
 }
 
 fn address(text: &str) -> anyhow::Result<SocketAddr> {
-    let bare = text.parse::<IpAddr>().map(|ip| SocketAddr::new(ip, DNS_PORT));
-    bare.or_else(|_| text.parse()).with_context(|| format!("invalid address {text:?}"))
+    server_address(text).or_else(|| text.parse().ok()).with_context(|| format!("invalid address {text:?}"))
 }
 
 fn parse_stub_domain(text: &str) -> anyhow::Result<(Name, SocketAddr)> {
@@ -111,32 +106,6 @@ fn parse_domain(text: &str) -> anyhow::Result<Name> {
     ensure!(!name.is_root(), "--cluster-domain: must not be empty");
     name.set_fqdn(true);
     Ok(name.to_lowercase())
-}
-
-fn read_resolv_conf(path: &str) -> String {
-    if path.is_empty() {
-        return String::new();
-    }
-    let warn = |error: &std::io::Error| {
-        tracing::warn!(
-            %error, path,
-            "failed to read --resolv-conf; DNS queries for external names will be refused"
-        )
-    };
-    daemon::text::read_lossy(path).inspect_err(warn).unwrap_or_default()
-}
-
-/// Returns the upstream servers, without this server's own addresses, which would cause a forwarding loop.
-fn upstreams(resolv_conf: &str, own: &[SocketAddr]) -> Vec<SocketAddr> {
-    let servers = resolv_conf::name_servers(resolv_conf).into_iter().map(|ip| SocketAddr::new(ip, DNS_PORT));
-    servers.filter(|server| !own.iter().any(|bound| receives_packets_for(*bound, *server))).collect()
-}
-
-/// Returns whether a socket that is `bound` receives packets for `to`. One on `::` receives both IP families, and one
-/// on 0.0.0.0 only IPv4.
-fn receives_packets_for(bound: SocketAddr, to: SocketAddr) -> bool {
-    let anywhere = bound.ip().is_unspecified() && (bound.is_ipv6() || to.is_ipv4());
-    bound == to || (anywhere && bound.port() == to.port() && to.ip().is_loopback())
 }
 
 #[cfg(test)]
@@ -158,14 +127,5 @@ mod tests {
         assert_eq!(config.cluster_domain.to_string(), "example.org.");
         let error = load("--bind-address=dns").expect_err("no address");
         assert!(format!("{error:#}").contains("invalid address \"dns\""), "{error:#}");
-    }
-
-    #[test]
-    fn a_loopback_upstream_is_excluded_only_on_our_port() {
-        let ours =
-            |bound, to| receives_packets_for(address(bound).expect("an address"), address(to).expect("an address"));
-        assert!(ours("0.0.0.0", "127.0.0.53") && ours("::", "127.0.0.1") && ours("10.0.0.1", "10.0.0.1"));
-        assert!(!ours("0.0.0.0:1053", "127.0.0.53"));
-        assert!(!ours("0.0.0.0", "::1"));
     }
 }

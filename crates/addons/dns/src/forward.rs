@@ -61,7 +61,7 @@ pub(crate) enum Error {
 }
 
 pub struct Forwarder {
-    servers: Vec<SocketAddr>,
+    servers: Mutex<Vec<SocketAddr>>,
     /// Domains that have servers of their own.
     stubs: Vec<(Name, SocketAddr)>,
     slots: Semaphore,
@@ -76,7 +76,7 @@ pub struct Forwarder {
 impl Forwarder {
     pub fn new(servers: Vec<SocketAddr>, stubs: Vec<(Name, SocketAddr)>) -> Self {
         Self {
-            servers,
+            servers: Mutex::new(servers),
             slots: Semaphore::new(MAX_CONCURRENT),
             stub_slots: stubs.iter().map(|(domain, _)| (domain.clone(), Semaphore::new(MAX_CONCURRENT))).collect(),
             stubs,
@@ -84,6 +84,15 @@ impl Forwarder {
             cache: Cache::default(),
             hits: Counter::default(),
             misses: Counter::default(),
+        }
+    }
+
+    /// Replaces the default servers. The cache is emptied if they differ, because another network has other names.
+    pub fn set_servers(&self, servers: &[SocketAddr]) {
+        if std::mem::replace(&mut *self.servers.lock(), servers.to_vec()) != servers {
+            tracing::info!(?servers, "forwarding external names to new upstream DNS servers");
+            self.failures.lock().clear();
+            self.cache.clear();
         }
     }
 
@@ -96,7 +105,9 @@ impl Forwarder {
     /// sent to other servers.
     fn servers_for(&self, name: &Name) -> Vec<SocketAddr> {
         let above = || self.stubs.iter().filter(|(domain, _)| domain.zone_of(name));
-        let Some(nearest) = above().map(|(domain, _)| domain.num_labels()).max() else { return self.servers.clone() };
+        let Some(nearest) = above().map(|(domain, _)| domain.num_labels()).max() else {
+            return self.servers.lock().clone();
+        };
         above().filter(|(domain, _)| domain.num_labels() == nearest).map(|(_, server)| *server).collect()
     }
 

@@ -1,5 +1,7 @@
 //! Wires the watches, the index and the sockets together.
 
+use std::net::SocketAddr;
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
@@ -22,6 +24,7 @@ use crate::forward::Forwarder;
 use crate::handler::Handler;
 use crate::index::Index;
 use crate::metrics::{CacheEntries, Metrics};
+use crate::resolv_conf::ResolvConf;
 use crate::server::Sockets;
 
 /// How long the first queries wait in their sockets for the initial sync, instead of failing.
@@ -32,14 +35,17 @@ pub async fn run(config: Config, shutdown: CancellationToken) -> anyhow::Result<
     let token = daemon::shutdown::delayed_token(config.lameduck, &shutdown);
     let client = client::connect::connect_with_master(&config.kubeconfig, "", "kube-dns")?;
     let sockets = Sockets::bind(&config.bind_addresses).await?;
-    let forwarder = Arc::new(Forwarder::new(config.upstreams.clone(), config.stubs.clone()));
+    let forwarder = Arc::new(Forwarder::new(Vec::new(), config.stubs.clone()));
     let synced = Arc::new(AtomicBool::new(false));
     let metrics = serve_metrics(&config, &forwarder, &synced, shutdown, &token).await?;
     let index = Arc::new(RwLock::new(Index::new(config.cluster_domain.clone())));
     let own = config.bind_addresses.iter().map(|address| IpNet::from(address.ip()));
     let clients = Arc::new(AllowedClients::new(&Vec::from_iter(own.chain(config.allow_from.iter().copied()))));
-    let paths = config.autopath.clone().map(|searches| Autopath::new(&config.cluster_domain, searches));
+    let paths = config.autopath.then(|| Autopath::new(&config.cluster_domain));
     let paths = paths.transpose().context("--cluster-domain")?.map(Arc::new);
+    if let Some(path) = config.resolv_conf {
+        follow_resolv_conf(path, config.bind_addresses, &forwarder, paths.clone());
+    }
     tokio::spawn(watch_pods(client.clone(), clients.clone(), paths.clone(), token.clone()));
     let handler = Handler {
         index: index.clone(),
@@ -65,11 +71,27 @@ pub async fn run(config: Config, shutdown: CancellationToken) -> anyhow::Result<
         tracing::info!(services, slices, names, "synced DNS records for Services");
     });
     let _ = tokio::time::timeout(INITIAL_SYNC_WAIT, known).await;
-    tracing::info!(addresses = ?sockets.addresses()?, upstreams = ?config.upstreams, "serving DNS");
+    tracing::info!(addresses = ?sockets.addresses()?, "serving DNS");
     daemon::notify::ready();
     let served = sockets.serve(handler, token).await;
     daemon::notify::stopping();
     served
+}
+
+/// Applies the file now, and whenever DHCP or a VPN rewrites it.
+fn follow_resolv_conf(path: PathBuf, own: Vec<SocketAddr>, forwarder: &Arc<Forwarder>, paths: Option<Arc<Autopath>>) {
+    let watched = path.clone();
+    let apply = move |forwarder: &Forwarder| {
+        let ResolvConf { servers, search_domains } = ResolvConf::read(&path, &own);
+        forwarder.set_servers(&servers);
+        if let Some(paths) = &paths {
+            *paths.node_searches.write() = search_domains;
+        }
+    };
+    if let Err(error) = daemon::watch_file::reload_on_change([&*watched], forwarder, apply.clone()) {
+        tracing::warn!(%error, "failed to watch --resolv-conf; restart kube-dns when it changes");
+    }
+    apply(forwarder);
 }
 
 async fn serve_metrics(

@@ -78,18 +78,10 @@ fn write_registries(cluster: &Cluster, dir: &Path) -> anyhow::Result<()> {
 
 /// Derives a node's `resolv.conf` from the host's.
 ///
-/// A node cannot reach a resolver on the host's loopback interface, such as systemd-resolved, nor one on IPv6. It then
-/// uses kube-dns, which runs on the host and forwards to the host's resolvers.
+/// The name server is kube-dns, which runs on the host and follows the host's resolvers. A node could not reach one on
+/// the host's loopback interface, such as systemd-resolved, and would keep one from a network that the host has left.
 pub(crate) fn resolv_conf(host: &str, kube_dns: Ipv4Addr) -> String {
-    let (servers, others): (Vec<&str>, Vec<&str>) = host.lines().partition(|line| line.starts_with("nameserver"));
-    let is_reachable = |line: &&str| {
-        let address = line.split_whitespace().nth(1).and_then(|address| address.parse::<Ipv4Addr>().ok());
-        address.is_some_and(|address| !address.is_loopback() && !address.is_unspecified())
-    };
-    if !servers.is_empty() && servers.iter().all(is_reachable) {
-        return host.to_owned();
-    }
-    let settings = others.into_iter().filter(|line| line.starts_with(char::is_alphabetic));
+    let settings = host.lines().filter(|line| line.starts_with(char::is_alphabetic) && !line.starts_with("nameserver"));
     format!("nameserver {kube_dns}\n{}", String::from_iter(settings.flat_map(|line| [line, "\n"])))
 }
 
@@ -183,13 +175,12 @@ failSwapOn: false
 #[cfg(test)]
 mod tests {
     #[test]
-    fn nodes_get_no_resolver_that_they_cannot_reach() {
+    fn nodes_resolve_names_through_kube_dns() {
         let of = |host: &str| super::resolv_conf(host, [172, 30, 0, 1].into());
         assert_eq!(of("# stub\nnameserver 127.0.0.53\nsearch corp\n"), "nameserver 172.30.0.1\nsearch corp\n");
-        for host in ["", "nameserver ::1", "nameserver fe80::1%eth0", "nameserver 127.0.0.11\nnameserver 192.0.2.1"] {
+        for host in ["", "nameserver ::1", "nameserver fe80::1%eth0", "nameserver 192.0.2.1\n"] {
             assert_eq!(of(host), "nameserver 172.30.0.1\n", "{host}");
         }
-        assert_eq!(of("nameserver 192.0.2.1\n"), "nameserver 192.0.2.1\n");
     }
 
     #[test]

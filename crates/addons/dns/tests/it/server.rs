@@ -49,7 +49,7 @@ pub async fn start_at(address: SocketAddr, upstreams: Vec<SocketAddr>, synced: b
     let metrics = registry.register(|registry| Metrics::register(registry, &forwarder.hits, &forwarder.misses));
     let clients = Arc::new(AllowedClients::new(&[]));
     clients.set_synced();
-    let autopath = Arc::new(Autopath::new(&zone, Vec::new()).expect("a short zone"));
+    let autopath = Arc::new(Autopath::new(&zone).expect("a short zone"));
     let synced = Arc::new(AtomicBool::new(synced));
     let handler =
         Handler { index: index.clone(), forwarder, clients, synced, autopath: Some(autopath.clone()), metrics };
