@@ -110,6 +110,9 @@ impl Core {
 
     /// Runs the next scheduling cycle. Returns `None` if no pod is ready, or if every write slot is in use.
     pub fn run_next_cycle(&mut self, now: Instant) -> Option<Effect> {
+        while let Some(stuck) = self.cache.mark_next_stuck(&mut self.snapshot, now) {
+            self.retry_nominated(&stuck.node_name, now);
+        }
         self.queue.flush_expired(now);
         if self.queue.slots.free_count() == 0 {
             return None;
@@ -138,7 +141,7 @@ impl Core {
         // A PodGroup status update needs a write slot. If none is free, the next finished write wakes the loop.
         let status =
             self.groups.as_ref().and_then(Groups::next_status_check).filter(|_| self.queue.slots.free_count() > 0);
-        self.queue.next_flush_time().into_iter().chain(status).min()
+        self.queue.next_flush_time().into_iter().chain(status).chain(self.cache.next_stuck_time()).min()
     }
 
     /// Returns the numbers of nodes, of assumed or bound pods, and of assumed pods.

@@ -72,6 +72,12 @@ pub struct PodInfo {
     pub terminating: bool,
     /// Whether it is terminating because a scheduler preempted it.
     pub preempted: bool,
+    /// The grace period of its deletion.
+    #[serde(default)]
+    pub grace_seconds: u32,
+    /// Whether it is still terminating long after its grace period, so that no preemptor should count on its resources.
+    #[serde(default)]
+    pub is_stuck: bool,
     /// Whether it has succeeded or failed, and so uses no resources.
     pub finished: bool,
     /// Whether it has the [`RECORD_ANNOTATION`].
@@ -188,6 +194,8 @@ impl PodInfo {
             started: status.and_then(|s| s.start_time.as_ref()).map(|t| t.0),
             terminating,
             preempted: terminating && is_preempted(status),
+            grace_seconds: pod.metadata.deletion_grace_period_seconds.map_or(0, |it| it.try_into().unwrap_or(u32::MAX)),
+            is_stuck: false,
             finished: status.and_then(|s| s.phase.as_deref()).is_some_and(|p| p == "Succeeded" || p == "Failed"),
             is_recorded: pod.metadata.annotations.as_ref().is_some_and(|all| all.contains_key(RECORD_ANNOTATION)),
             annotations: hash_annotations(pod.metadata.annotations.as_ref()),

@@ -76,7 +76,7 @@ impl Core {
         if let Some(node) = self.cache.assumed_node(&pod.uid).filter(|node| is_other(node)) {
             self.binders.unreserve(&pod, node, &self.metrics);
         }
-        match self.cache.add_bound(&mut self.snapshot, &pod) {
+        match self.cache.add_bound(&mut self.snapshot, &pod, now) {
             // Nothing that plugins read has changed, as in most status updates from the kubelet.
             Some(old)
                 if (&old.labels, old.terminating, &old.requests) == (&pod.labels, pod.terminating, &pod.requests) => {}
@@ -105,10 +105,11 @@ impl Core {
             return;
         }
         self.snapshot.set_node(node.clone());
-        match old {
-            Some(old) => self.requeue(Event::NodeUpdated { old: &old, new: node }, now),
-            None => self.requeue(Event::NodeAdded(node), now),
+        let event = old.as_ref().map_or(Event::NodeAdded(node), |old| Event::NodeUpdated { old, new: node });
+        if event.node_changed(|it| (&it.taints, it.unschedulable, &it.labels, &it.allocatable, &it.features)) {
+            self.retry_nominated(&node.name, now);
         }
+        self.requeue(event, now);
     }
 
     pub fn node_deleted(&mut self, name: &str, now: Instant) {
@@ -120,6 +121,7 @@ impl Core {
             }
             self.queue.force_retry(&uid, now);
         }
+        self.retry_nominated(name, now);
         self.snapshot.remove_node(name);
         self.requeue(Event::NodeDeleted, now);
     }

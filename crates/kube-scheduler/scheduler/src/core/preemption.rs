@@ -7,6 +7,8 @@
 //! 3. [`Core::nominate`] nominates the preemptor, so that pods of equal or lower priority leave room for it.
 //! 4. `Writer::report_failure` deletes the victims and sets `status.nominatedNodeName`.
 //! 5. [`Core::requeue`] retries the preemptor when its last victim is gone. The nominated node is filtered first.
+//! 6. [`Core::retry_nominated`] retries it earlier if that node changes or a victim is stuck, so that it can preempt
+//!    elsewhere.
 //!
 //! For a pod group, [`crate::pod_groups::simulation`] runs steps 1 and 2 for each member that needs them. Victims are
 //! evicted only if that makes room for `minCount` members.
@@ -83,6 +85,13 @@ impl Core {
         if self.snapshot.nomination(&pod.uid).is_some_and(|node| Some(node) != except) {
             self.snapshot.remove_nomination(&pod.uid);
             self.requeue(Event::AssignedPodDeleted(pod), now);
+        }
+    }
+
+    /// Retries the pods that are nominated to a node, which may no longer be worth waiting for.
+    pub(super) fn retry_nominated(&mut self, node: &str, now: Instant) {
+        for pod in self.snapshot.nominated(node) {
+            self.queue.force_retry(&pod.uid, now);
         }
     }
 

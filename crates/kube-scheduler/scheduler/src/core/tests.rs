@@ -15,6 +15,7 @@ use crate::testing::{on, pod};
 
 mod extension_points;
 mod groups;
+mod stalled_preemption;
 mod volume_binding;
 
 const SECOND: Duration = Duration::from_secs(1);

@@ -82,6 +82,10 @@ impl DefaultPreemption {
                 candidates,
                 ..PostFilter::default()
             },
+            // With no other node to go to, the pod keeps its claim on the room that a stuck victim may yet free.
+            None if nominated_node(attempt).is_some_and(|node| node.pods.iter().any(|pod| pod.is_stuck)) => {
+                PostFilter { message: diagnosis.message(), ..PostFilter::default() }
+            }
             None => PostFilter { message: diagnosis.message(), nomination: Nomination::Clear, ..PostFilter::default() },
         }
     }
@@ -120,15 +124,17 @@ fn ineligibility_reason(attempt: &Attempt<'_>) -> Option<&'static str> {
     if pod.never_preempts {
         return Some("not eligible due to preemptionPolicy=Never.");
     }
-    // The snapshot has the nomination first: the pod's status is written only after the last eviction.
-    let snapshot = attempt.cycle.snapshot;
-    let at = snapshot.node_index(snapshot.nomination(&pod.uid).unwrap_or(&pod.nominated_node))?;
-    if attempt.diagnosis.for_node(at).is_some_and(|d| !d.rejection.resolvable) {
-        return None;
-    }
-    let is_terminating_victim = |p: &&Arc<PodInfo>| p.priority < pod.priority && p.preempted;
-    let waits = attempt.cycle.snapshot.nodes()[at].pods.iter().any(|p| is_terminating_victim(&p));
+    let is_terminating_victim = |p: &&Arc<PodInfo>| p.priority < pod.priority && p.preempted && !p.is_stuck;
+    let waits = nominated_node(attempt)?.pods.iter().any(|p| is_terminating_victim(&p));
     waits.then_some("not eligible due to a terminating pod on the nominated node.")
+}
+
+/// Returns the pod's nominated node, unless evicting pods from it can no longer help.
+fn nominated_node<'a>(attempt: &Attempt<'a>) -> Option<&'a NodeInfo> {
+    let (pod, snapshot) = (attempt.cycle.pod, attempt.cycle.snapshot);
+    // The snapshot has the nomination first: the pod's status is written only after the last eviction.
+    let at = snapshot.node_index(snapshot.nomination(&pod.uid).unwrap_or(&pod.nominated_node))?;
+    attempt.diagnosis.for_node(at).is_none_or(|it| it.rejection.resolvable).then(|| &snapshot.nodes()[at])
 }
 
 /// Returns the indexes of the nodes that failed a filter as `Unschedulable`, not `UnschedulableAndUnresolvable`.
@@ -141,11 +147,12 @@ fn resolvable_nodes(attempt: &Attempt<'_>) -> Vec<u32> {
 
 /// Chooses the victims on one node.
 ///
-/// Removes every pod of lower priority from a copy of the node. If the preemptor then fits, [`reprieve`] adds
-/// back as many as possible, and the rest are the victims. The filters' state is restored before returning.
+/// Removes every pod of lower priority, except stuck ones, from a copy of the node. If the preemptor then fits,
+/// [`reprieve`] adds back as many as possible, and the rest are the victims. The filters' state is restored afterwards.
 fn select_victims(attempt: &mut Attempt<'_>, node: &NodeInfo) -> Result<Candidate, Rejection> {
     let priority = attempt.cycle.pod.priority;
-    let mut potential: Vec<Arc<PodInfo>> = node.pods.iter().filter(|p| p.priority < priority).cloned().collect();
+    let mut potential: Vec<Arc<PodInfo>> =
+        node.pods.iter().filter(|p| p.priority < priority && !p.is_stuck).cloned().collect();
     if potential.is_empty() {
         return Err(Rejection::unresolvable("No preemption victims found for incoming pod"));
     }
