@@ -271,14 +271,21 @@ impl Allocation<'_> {
     pub fn allocation(&self, claim: usize, node: &str, seed: u64) -> AllocationResult {
         let picks: Vec<&PickedDevice<'_>> = self.picks.iter().filter(|pick| pick.of.claim == claim).collect();
         let results = picks.iter().zip(1..).map(|(pick, nth)| pick.result(mix(seed) ^ mix((claim as u64) << 8 | nth)));
+        let chosen = picks.chunk_by(|a, b| a.of.subrequest.name == b.of.subrequest.name);
+        let chosen = Vec::from_iter(chosen.map(|alike| alike[0].of));
         let mut config = Vec::new();
-        for alike in picks.chunk_by(|a, b| a.of.subrequest.name == b.of.subrequest.name) {
-            let Alternative { subrequest, class, .. } = alike[0].of;
-            config.extend(class.config.iter().map(|given| DeviceAllocationConfiguration {
-                source: "FromClass".into(),
-                requests: Some(vec![subrequest.name.clone()]),
-                opaque: given.opaque.clone(),
-            }));
+        // A class's configuration is listed once for all its requests, because the list has a size limit.
+        for (at, first) in chosen.iter().enumerate() {
+            let has_same_class = |other: &&Alternative<'_>| std::ptr::eq(other.class, first.class);
+            if !chosen[..at].iter().any(|other| has_same_class(&other)) {
+                let requests =
+                    Vec::from_iter(chosen.iter().filter(has_same_class).map(|of| of.subrequest.name.clone()));
+                config.extend(first.class.config.iter().map(|given| DeviceAllocationConfiguration {
+                    source: "FromClass".into(),
+                    requests: Some(requests.clone()),
+                    opaque: given.opaque.clone(),
+                }));
+            }
         }
         let own = api::devices::device_claim(self.wanted[claim].claim)
             .into_iter()
@@ -291,6 +298,12 @@ impl Allocation<'_> {
             requests: given.requests.clone(),
             opaque: given.opaque.clone(),
         }));
+        for entry in &mut config {
+            // Without requests, an entry applies to all.
+            if chosen.iter().all(|of| of.subrequest.is_named_in(&entry.requests)) {
+                entry.requests = None;
+            }
+        }
         let devices = DeviceAllocationResult { results: Some(results.collect()), config: Some(config) };
         AllocationResult {
             devices: Some(devices),

@@ -23,7 +23,9 @@ pub(super) fn consumed_capacity(requested: &Amounts, device: &Device) -> Option<
     let has = |name: &String| device.capacity.as_ref().is_some_and(|all| all.contains_key(name));
     let each = device.capacity.iter().flatten().map(|(name, capacity)| {
         let consumed_amount = round_to_policy(requested.get(name).copied(), capacity)?;
-        (consumed_amount <= parse_quantity(&capacity.value)).then(|| (name.clone(), consumed_amount))
+        (Quantity::ZERO..=parse_quantity(&capacity.value))
+            .contains(&consumed_amount)
+            .then(|| (name.clone(), consumed_amount))
     });
     requested.keys().all(has).then(|| each.collect())?
 }
@@ -52,7 +54,10 @@ fn round_to_range(requested: Quantity, range: &CapacityRequestPolicyRange) -> Op
         }
         _ => requested,
     };
-    range.max.as_ref().is_none_or(|most| consumed_amount <= parse_quantity(most)).then_some(consumed_amount)
+    // The arithmetic above saturates for amounts beyond 64 bits.
+    let is_enough = consumed_amount >= requested;
+    (is_enough && range.max.as_ref().is_none_or(|most| consumed_amount <= parse_quantity(most)))
+        .then_some(consumed_amount)
 }
 
 /// Whether the shares together fit into the device's capacity.

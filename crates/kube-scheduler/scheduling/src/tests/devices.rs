@@ -171,7 +171,29 @@ fn alternatives_are_tried_in_order_and_the_better_node_scores_higher() {
     assert_eq!(allocation["devices"]["results"][0]["request"], "r/one");
     let config = allocation["devices"]["config"].as_array().expect("a list").iter();
     let config = Vec::from_iter(config.map(|one| json!([one["source"], one["requests"][0]])));
-    assert_eq!(config, [json!(["FromClass", "r/one"]), json!(["FromClaim", "r"])]);
+    assert_eq!(config, [json!(["FromClass", null]), json!(["FromClaim", null])]);
+}
+
+#[test]
+fn the_configuration_of_a_class_is_listed_once() {
+    let mut fixture = Fixture::new(json!([gpu("x", 0), gpu("y", 0), gpu("z", 0)]));
+    fixture.0.devices.set_class("plain", Some(&typed(json!({"spec": {}}))));
+    let requests = [ask("r", json!({})), ask("s", json!({"deviceClassName": "plain"})), ask("t", json!({}))];
+    let allocation = json!(*fixture.allocate(json!({"requests": requests})).expect("three are there"));
+    let opaque = json!({"driver": "d.io", "parameters": {}});
+    assert_eq!(
+        allocation["devices"]["config"],
+        json!([{"source": "FromClass", "requests": ["r", "t"], "opaque": opaque}])
+    );
+}
+
+#[test]
+fn no_request_is_given_negative_or_less_capacity() {
+    let policy = json!({"default": "0", "validRange": {"min": "0", "step": "1"}});
+    let capacity = json!({"plain": {"value": "1"}, "stepped": {"value": "1e20", "requestPolicy": policy}});
+    let mut fixture = Fixture::new(json!([{"name": "x", "allowMultipleAllocations": true, "capacity": capacity}]));
+    fixture.check(only(json!({"capacity": {"requests": {"plain": "-1"}}})), NONE);
+    fixture.check(only(json!({"capacity": {"requests": {"stepped": "1e19"}}})), NONE);
 }
 
 #[test]

@@ -79,12 +79,17 @@ impl Operators<'_> {
         }
     }
 
-    /// The items of `a` stay on the left of `==`, as only that side may be unordered.
+    /// Whether each item of `b` equals another item of `a`. Those of `a` stay on the left of `==`, as only that side may
+    /// be unordered.
     fn has_all(&mut self, a: &[Value], b: &[Value]) -> BoolResult {
         b.iter().chain(a).try_for_each(|item| self.budget.spend_by_size(item))?;
         let mut index = Index::new();
         a.iter().enumerate().for_each(|(at, item)| index.entry(digest(item)).or_default().push((item.clone(), at)));
-        all(b.iter(), |item| Ok(self.position(&index, item)?.is_some()))
+        all(b.iter(), |item| {
+            let found = self.position(&index, item)?;
+            index.entry(digest(item)).or_default().retain(|(_, at)| Some(*at) != found);
+            Ok(found.is_some())
+        })
     }
 
     /// Merges two unordered lists. An item of `b` replaces the item of `a` with the same keys, or else is appended.

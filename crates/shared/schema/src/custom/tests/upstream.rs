@@ -190,7 +190,7 @@ fn sets_and_maps_in_rules() {
     let value = json!({"s": [1, 2], "a": [{"k": 1, "v": 1}, {"k": 2, "v": 2}], "b": [{"k": 3, "v": 3}, {"k": 1, "v": 4}],
         "m-": {"a-b": 1}});
     for rule in [
-        "self.s + [3, 2, 3] == [3, 2, 1] && [2] + self.s == [2, 1, 2] && [2, 1] != self.s && self.s == [1, 1]",
+        "self.s + [3, 2, 3] == [3, 2, 1] && [2] + self.s == [2, 1, 2] && [2, 1] != self.s && self.s != [1, 1]",
         "(self.a + self.b).map(item, item.v) == [4, 2, 3] && self.a + self.b + self.a == self.b + self.a",
         "!has(self.m__dash__.a__dash__b) && self.?m__dash__['a-b'].hasValue()",
     ] {
