@@ -11,6 +11,7 @@ pub mod loopback;
 pub(crate) mod managed_fields;
 mod owners;
 pub(crate) mod pending;
+mod rollout_strategy;
 pub mod update;
 
 use api::field::Path;

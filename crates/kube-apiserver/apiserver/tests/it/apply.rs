@@ -308,3 +308,36 @@ async fn only_an_apply_fails_if_managed_fields_exceed_the_size_limit() {
     assert_eq!(c.patch(&path, "merge", &json!({"data": {"k": "1"}})).await.0, 200);
     assert_eq!(c.delete(&path, &json!({})).await.0, 200);
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_apply_leaves_rolling_updates_unless_a_user_set_their_parameters() {
+    let h = Harness::start().await;
+    let c = h.admin();
+    for (kind, field, other_type, parameters) in [
+        ("Deployment", "strategy", "Recreate", json!({"maxSurge": "25%"})),
+        ("StatefulSet", "updateStrategy", "OnDelete", json!({"partition": 0})),
+    ] {
+        let all = format!("/apis/apps/v1/namespaces/default/{}s", kind.to_lowercase());
+        let changed = if kind == "Deployment" { json!({"maxSurge": 3}) } else { json!({"partition": 3}) };
+        for (name, expected) in [("applied", 200), ("created", 200), ("shared", 422), ("patched", 422)] {
+            let (path, mut object) = (format!("{all}/{name}"), deployment(name));
+            object["kind"] = kind.into();
+            let first = match name {
+                "created" => c.post(&all, &object).await,
+                _ => apply(&c, &path, "fieldManager=one", &object).await,
+            };
+            assert_eq!(first.0, 201, "{}", first.1);
+            if name == "shared" {
+                let part =
+                    json!({"apiVersion": "apps/v1", "kind": kind, "spec": {field: {"rollingUpdate": parameters}}});
+                assert_eq!(apply(&c, &path, "fieldManager=two", &part).await.0, 200);
+            } else if name == "patched" {
+                assert_eq!(c.patch(&path, "merge", &json!({"spec": {field: {"rollingUpdate": changed}}})).await.0, 200);
+            }
+            object["spec"][field] = json!({"type": other_type});
+            let (code, got) = apply(&c, &path, "fieldManager=one&force=true", &object).await;
+            assert_eq!(code, expected, "{kind} {name}: {got}");
+            assert!(code != 200 || !got.to_string().contains("rollingUpdate"), "{got}");
+        }
+    }
+}

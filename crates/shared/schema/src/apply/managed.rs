@@ -158,7 +158,7 @@ impl ManagedFields {
         self.0.iter_mut().find(|entry| entry.is_same_manager(like))
     }
 
-    pub(super) fn drop_empty(&mut self) {
+    pub fn drop_empty(&mut self) {
         self.0.retain(|entry| !entry.fields.is_empty());
     }
 

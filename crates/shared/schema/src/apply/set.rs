@@ -204,7 +204,7 @@ impl FieldSet {
     }
 
     /// Removes the members of `other` and their descendants.
-    pub(crate) fn remove_below(&mut self, other: &Self) {
+    pub fn remove_below(&mut self, other: &Self) {
         self.subtract_subtree(other.root(), true);
     }
 
