@@ -254,13 +254,19 @@ copy_images() {
     [ -n "$copied" ] || die "$images has no image archives: write one with 'docker save -o NAME.tar IMAGE'"
 }
 
+# running_programs: prints the executable of each process. Given them all, the readlink of Rust coreutils would stop at
+# the first kernel thread.
+running_programs() {
+    for exe in /proc/[0-9]*/exe; do readlink "$exe" 2>/dev/null || true; done
+}
+
 # needs_upgrade: whether this host is a node whose daemons do not all run the staged release. Refuses a downgrade.
 needs_upgrade() {
     current="$(readlink "$releases/current")" || return 1
     running="${current%-*}" staged="$(cat "$work/new/version")"
     if [ "$running" = "$staged" ]; then
         real="$(realpath "$releases")"
-        [ -L "$releases/left" ] || readlink /proc/[0-9]*/exe 2>/dev/null | grep -F "$real/" | grep -qvF "$real/$current/"
+        [ -L "$releases/left" ] || running_programs | grep -F "$real/" | grep -qvF "$real/$current/"
     else
         # A pre-release sorts before its release if it has a tilde.
         printf '%s\n' "$running" "$staged" | tr - '~' | sort -C -V ||
@@ -323,7 +329,7 @@ remove_files() {
 uninstall() {
     [ -e "$dir/SHA256SUMS" ] || die "Coxswain is not installed in $prefix: pass the --prefix that it was installed with"
     [ -w "$dir" ] || die "cannot write to $dir: use sudo"
-    if readlink /proc/[0-9]*/exe 2>/dev/null | grep -v /kube-dashboard | grep -qF "$(realpath "$dir")/kube"; then
+    if running_programs | grep -v /kube-dashboard | grep -qF "$(realpath "$dir")/kube"; then
         die "a cluster is running: find it with 'coxswain list' and stop it with 'coxswain down'"
     fi
     ! is_linked kubeadm || [ -z "$node" ] || remove_units

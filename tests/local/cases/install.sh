@@ -38,6 +38,12 @@ prints 'http://127.0.0.1:8001/#token=' jq .url link.json
 kill $! && wait $!
 refuses 'error: kubeconfig /dev/null has no contexts' coxswain dashboard --kubeconfig /dev/null
 refuses 'a cluster is running' "${install[@]}" --uninstall
+# The readlink of Rust coreutils stops at its first unreadable argument.
+mkdir uutils
+# shellcheck disable=SC2016
+printf '#!/bin/sh\nfor path; do %s "$path" || exit 1; done\n' "$(command -v readlink)" >uutils/readlink
+chmod +x uutils/readlink
+refuses 'a cluster is running' env "PATH=$PWD/uutils:$PATH" "${install[@]}" --uninstall
 coxswain down
 touch 'a prefix/lib/coxswain/notes'
 sh 'a prefix/lib/coxswain/install.sh' --uninstall
