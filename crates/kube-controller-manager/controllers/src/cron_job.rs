@@ -19,6 +19,9 @@ use crate::schedule::{Schedule, time_zone};
 const SCHEDULED_TIMESTAMP: &str = "batch.kubernetes.io/cronjob-scheduled-timestamp";
 /// More missed starts than this cause a warning. In any case, only the latest one is started.
 const TOO_MANY_MISSED: u32 = 100;
+/// A last start that is further in the future than this was recorded by a wrong clock, and is ignored. A smaller step
+/// of the clock only pauses the schedule, so that no time runs twice.
+const MAX_CLOCK_STEP_SECONDS: i64 = 10 * 60;
 
 pub struct ObservedState<'a> {
     pub cron_job: &'a CronJob,
@@ -127,13 +130,19 @@ impl CronJobSync<'_> {
             self.jobs.iter().filter_map(|job| scheduled_for(self.cron_job, job)).filter(|due| *due <= self.now);
         self.status.last_schedule_time = started.map(Time).chain(self.status.last_schedule_time.take()).max();
         let complete = self.jobs.iter().filter(|job| finished_condition(job).is_some_and(|c| c.type_ == "Complete"));
-        let finished = complete.filter_map(|job| job.status.as_ref()?.completion_time.clone()).max();
-        if finished > self.status.last_successful_time {
-            self.status.last_successful_time = finished;
-        }
+        let finished = complete.filter_map(|job| job.status.as_ref()?.completion_time.clone());
+        let all = finished.chain(self.status.last_successful_time.clone());
+        self.status.last_successful_time = all.max_by_key(|time| (!self.is_in_future(time.0), time.0));
     }
 
     fn emit_warnings(&mut self) {
+        if self.is_in_future(self.recorded_start()) {
+            let message = format!(
+                "The last start or creation time, {}, is in the future and is ignored. Check the control plane's clocks",
+                self.recorded_start()
+            );
+            self.plan.events.push(warning(&self.about, "ClockSkew", message));
+        }
         let unexpected =
             self.jobs.iter().filter(|job| finished_condition(job).is_none() && !is_active(self.cron_job, job));
         // Unlike upstream, only the newest unexpected Job is reported.
@@ -221,8 +230,17 @@ impl CronJobSync<'_> {
         }
     }
 
-    fn last_start(&self) -> Timestamp {
+    fn recorded_start(&self) -> Timestamp {
         self.status.last_schedule_time.as_ref().map_or(self.cron_job.created(), |time| time.0)
+    }
+
+    fn is_in_future(&self, time: Timestamp) -> bool {
+        time > after_seconds(self.now, MAX_CLOCK_STEP_SECONDS)
+    }
+
+    /// If the recorded time is wrong, only the last minute counts as not started. The next Job then corrects the record.
+    fn last_start(&self) -> Timestamp {
+        Some(self.recorded_start()).filter(|time| !self.is_in_future(*time)).unwrap_or(after_seconds(self.now, -60))
     }
 
     /// Returns the latest scheduled time since the last start. After many missed times, it skips ahead.
@@ -388,6 +406,17 @@ mod tests {
         let plan = run(json!({}), &[], "2026-01-01T00:12:00Z");
         assert_eq!(plan.requeue_after.map(|after| after.as_secs()), Some(480));
         assert_eq!(status(&plan).expect("written")["lastScheduleTime"], "2026-01-01T00:10:00Z");
+    }
+
+    #[test]
+    fn a_time_in_the_future_does_not_stop_the_schedule() {
+        // The CronJob was created a year after this.
+        let plan = run(json!({}), &[], "2025-01-01T00:12:00Z");
+        assert_eq!((writes(&plan).len(), plan.requeue_after.map(|after| after.as_secs())), (0, Some(480)));
+        assert!(event_lines(&plan)[0].starts_with("ClockSkew"));
+        let plan = run(json!({}), &[], "2025-01-01T00:20:01Z");
+        assert_eq!(writes(&plan), ["create jobs/c-28928180"]);
+        assert_eq!(status(&plan).expect("written")["lastScheduleTime"], "2025-01-01T00:20:00Z");
     }
 
     #[test]
