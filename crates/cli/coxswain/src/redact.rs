@@ -107,7 +107,7 @@ fn secret_strings(value: &Value) -> Vec<Vec<u8>> {
         Value::String(text) => vec![text.clone().into_bytes()],
         Value::Array(items) => items.iter().flat_map(secret_strings).collect(),
         Value::Object(fields) => {
-            let auth = value["auth"].as_str().and_then(|auth| BASE64_STANDARD.decode(auth).ok()).unwrap_or_default();
+            let auth = value["auth"].as_str().and_then(|auth| gosyntax::base64(auth).ok()).unwrap_or_default();
             let password = auth.splitn(2, |byte| *byte == b':').nth(1).map(<[u8]>::to_vec);
             fields.values().flat_map(secret_strings).chain(password).collect()
         }

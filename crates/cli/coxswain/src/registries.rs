@@ -74,7 +74,7 @@ pub(crate) fn add_credentials(registries: &mut Registries, json: &str) -> anyhow
     for (server, entry) in file["auths"].as_object().into_iter().flatten() {
         let pair = match ["auth", "username", "password"].map(|field| entry[field].as_str()) {
             [Some(auth), ..] if !auth.is_empty() => {
-                BASE64_STANDARD.decode(auth).ok().and_then(|bytes| String::from_utf8(bytes).ok()).unwrap_or_default()
+                gosyntax::base64(auth).ok().and_then(|bytes| String::from_utf8(bytes).ok()).unwrap_or_default()
             }
             [_, Some(username), Some(password)] => format!("{username}:{password}"),
             _ => continue,

@@ -300,7 +300,7 @@ fn write_pair(base: &Path, pair: &CertAndKey) -> anyhow::Result<()> {
 pub fn data(kubeconfig: &str, name: &str) -> Option<String> {
     let line =
         daemon::config::lines(kubeconfig).find_map(|line| line.trim().strip_prefix(name)?.strip_prefix("-data: "))?;
-    String::from_utf8(base64::Engine::decode(&base64::engine::general_purpose::STANDARD, line).ok()?).ok()
+    String::from_utf8(gosyntax::base64(line).ok()?).ok()
 }
 
 /// Returns the client certificate and key that a kubeconfig embeds.

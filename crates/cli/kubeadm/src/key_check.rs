@@ -3,7 +3,6 @@
 use std::path::Path;
 
 use anyhow::{Context, ensure};
-use base64::prelude::{BASE64_STANDARD, Engine as _};
 use host_setup::rest::each;
 use host_setup::{certs, files};
 use serde_json::Value;
@@ -39,7 +38,7 @@ fn check_encryption_config(host: &Host) -> anyhow::Result<()> {
     ensure!(all["resources"][0]["providers"][0].is_object(), "{path} is not a valid EncryptionConfiguration");
     for provider in each(&all["resources"]).flat_map(|rule| each(&rule["providers"])) {
         for (kind, lengths) in [("secretbox", &[32][..]), ("aesgcm", &[16, 32]), ("aescbc", &[16, 24, 32])] {
-            let decoded = |key: &Value| BASE64_STANDARD.decode(key["secret"].as_str().unwrap_or_default());
+            let decoded = |key: &Value| gosyntax::base64(key["secret"].as_str().unwrap_or_default());
             let is_valid = |key: &Value| decoded(key).is_ok_and(|bytes| lengths.contains(&bytes.len()));
             let Some(keys) = provider.get(kind).map(|given| &given["keys"]) else { continue };
             ensure!(

@@ -4,7 +4,6 @@
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
-use base64::Engine as _;
 use cri::v1::AuthConfig;
 use k8s_openapi::api::core::v1::Secret;
 use serde::Deserialize;
@@ -41,15 +40,35 @@ impl std::fmt::Debug for Login {
     }
 }
 
-fn from_docker_config(json: &[u8]) -> Option<Keyring> {
-    serde_json::from_value(serde_json::from_slice::<serde_json::Value>(json).ok()?.get_mut("auths")?.take()).ok()
+fn from_docker_config(json: &[u8]) -> serde_json::Result<Keyring> {
+    #[derive(Deserialize)]
+    struct File {
+        #[serde(alias = "Auths")]
+        auths: Option<Keyring>,
+    }
+    serde_json::from_slice(json).map(|file: File| file.auths.unwrap_or_default())
+}
+
+/// Logs where a malformed file is wrong. The decoder's message could quote a password.
+fn or_warn(decoded: serde_json::Result<Keyring>, source: &dyn std::fmt::Debug) -> Option<Keyring> {
+    let warn = |error: &serde_json::Error| {
+        let (line, column) = (error.line(), error.column());
+        tracing::warn!(
+            ?source,
+            line,
+            column,
+            "ignoring registry credentials that are not a valid Docker configuration"
+        );
+    };
+    decoded.inspect_err(warn).ok()
 }
 
 pub fn from_pull_secret(secret: &Secret) -> Keyring {
     let bytes = |key: &str| secret.data.as_ref()?.get(key).map(|bytes| &bytes.0[..]);
+    let name = secret.metadata.name.as_deref().unwrap_or_default();
     bytes(".dockerconfigjson")
-        .and_then(from_docker_config)
-        .or_else(|| serde_json::from_slice(bytes(".dockercfg")?).ok())
+        .and_then(|json| or_warn(from_docker_config(json), &name))
+        .or_else(|| or_warn(serde_json::from_slice(bytes(".dockercfg")?), &name))
         .unwrap_or_default()
 }
 
@@ -58,7 +77,8 @@ pub fn read_node_keyring(root_dir: &Path) -> Keyring {
     let home = PathBuf::from(std::env::var_os("HOME").unwrap_or("/".into())).join(".docker");
     [root_dir, &home]
         .iter()
-        .find_map(|dir| from_docker_config(&std::fs::read(dir.join("config.json")).ok()?))
+        .map(|dir| dir.join("config.json"))
+        .find_map(|file| or_warn(from_docker_config(daemon::text::read(&file).ok()?.as_bytes()), &file))
         .unwrap_or_default()
 }
 
@@ -70,6 +90,15 @@ pub fn matching_credentials(keyring: &Keyring, image: &str) -> Vec<AuthConfig> {
 }
 
 impl Login {
+    /// Returns `auth` as `USERNAME:PASSWORD`, or nothing if it is not set. Its padding is optional, as upstream.
+    fn decode_auth(&self) -> Result<String, &'static str> {
+        let text = String::from_iter(self.auth.split_whitespace());
+        let padding = "=".repeat(text.len().next_multiple_of(4) - text.len());
+        let bytes = gosyntax::base64(&(text + &padding)).map_err(|_| "it is not base64")?;
+        let pair = String::from_utf8(bytes).map_err(|_| "it is not UTF-8")?;
+        if pair.is_empty() || pair.contains(':') { Ok(pair) } else { Err("it is not USERNAME:PASSWORD") }
+    }
+
     /// Without a server address, containerd would also send the password to the registry's mirrors. It compares the
     /// address literally with the host that it contacts, so that comes from the image and not from the login's pattern.
     fn auth_config(&self, image: &str) -> AuthConfig {
@@ -77,8 +106,10 @@ impl Login {
             "docker.io" => "registry-1.docker.io",
             other => other,
         };
-        let decoded = base64::prelude::BASE64_STANDARD_NO_PAD.decode(self.auth.trim().trim_end_matches('='));
-        let pair = decoded.ok().and_then(|bytes| String::from_utf8(bytes).ok()).unwrap_or_default();
+        let pair = self.decode_auth().unwrap_or_else(|problem| {
+            tracing::warn!(image, "ignoring the auth field of a registry login: {problem}");
+            String::new()
+        });
         let (username, password) = pair.split_once(':').unwrap_or((&self.username, &self.password));
         AuthConfig {
             username: username.into(),
@@ -167,6 +198,15 @@ mod tests {
         ] {
             let keyring = Keyring::from([(pattern.to_owned(), Login::from(None))]);
             assert_eq!(matching_credentials(&keyring, image)[0].server_address, format!("https://{host}"), "{pattern}");
+        }
+    }
+
+    #[test]
+    fn auth_may_be_wrapped_or_unpadded() {
+        for auth in ["dTpwdw==", "dTpwdw", "dTpw\\ndw==\\n", "dTpw\\r\\ndx=="] {
+            let config = format!(r#"{{"auths": {{"a.example": {{"auth": "{auth}"}}}}}}"#);
+            let found = matching_credentials(&from_docker_config(config.as_bytes()).expect("valid"), "a.example/app");
+            assert_eq!((found[0].username.as_str(), found[0].password.as_str()), ("u", "pw"), "{auth}");
         }
     }
 

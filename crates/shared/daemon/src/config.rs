@@ -120,9 +120,21 @@ pub fn yaml<T: DeserializeOwned>(text: &str) -> Result<T, serde_saphyr::Error> {
     let options = serde_saphyr::options! { legacy_octal_numbers: true, coerce_quoted_scalars: true };
     serde_saphyr::from_str_with_options(&yaml_scalars::normalize(text, NonIntegerDigits::Text), options)
         .map(|NullAsEmpty(value)| value)
+        .map_err(explain_repeated_key)
 }
 
-/// Formats an error of [`yaml`]. Errors that clients match on use the message of Go's decoder.
+/// The words with which [`yaml`] reports a duplicate key.
+pub const REPEATED_KEY: &str = "already set in map";
+
+/// Replaces the library's message, which is advice to its programmers.
+fn explain_repeated_key(error: serde_saphyr::Error) -> serde_saphyr::Error {
+    let serde_saphyr::Error::DuplicateMappingKey { key, location } = error.without_snippet() else { return error };
+    let key = key.as_deref().unwrap_or_default();
+    let hint = if matches!(key, "apiVersion" | "kind") { " (separate documents with a line of `---`)" } else { "" };
+    serde_saphyr::Error::Message { msg: format!("key {key:?} {REPEATED_KEY}{hint}"), location: *location }
+}
+
+/// Formats an error without the lines around it, which may hold secrets. Errors that clients match on use the message of Go's decoder.
 pub fn yaml_error_message(error: &serde_saphyr::Error) -> String {
     match error.without_snippet() {
         serde_saphyr::Error::DuplicateMappingKey { key: Some(key), location } => {
@@ -168,7 +180,10 @@ mod tests {
 
     #[test]
     fn a_key_that_comes_twice_is_named_as_go_does() {
-        let error = yaml::<BTreeMap<String, i32>>("a: 1\nb: 2\na: 3\n").expect_err("a is there twice");
+        let error = yaml::<BTreeMap<String, i32>>("kind: 1\nkind: 2\n").expect_err("two documents").to_string();
+        assert!(error.contains("`---`") && error.contains("line 2") && !error.contains("Policy"), "{error}");
+        let error =
+            serde_saphyr::from_str::<BTreeMap<String, i32>>("a: 1\nb: 2\na: 3\n").expect_err("a is there twice");
         assert_eq!(yaml_error_message(&error), "yaml: unmarshal errors:\n  line 3: key \"a\" already set in map");
     }
 

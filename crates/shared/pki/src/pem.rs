@@ -1,11 +1,5 @@
 //! Splits PEM text as Go's `encoding/pem` does, so that Go clients find the same blocks in a validated field.
 
-use base64::Engine as _;
-use base64::engine::{GeneralPurpose, GeneralPurposeConfig};
-
-const BASE64: GeneralPurpose =
-    GeneralPurpose::new(&base64::alphabet::STANDARD, GeneralPurposeConfig::new().with_decode_allow_trailing_bits(true));
-
 /// A decoded PEM block.
 pub struct Block<'a> {
     /// The type, such as `CERTIFICATE`.
@@ -25,7 +19,7 @@ pub fn blocks(text: &str) -> Vec<Block<'_>> {
             data.clear();
         } else if let Some(rest) = line.strip_prefix("-----END ") {
             if let Some(label) = label.take().filter(|label| rest.strip_suffix("-----") == Some(label)) {
-                found.extend(BASE64.decode(&data).ok().map(|der| Block { label, has_headers, der }));
+                found.extend(gosyntax::base64(&data).ok().map(|der| Block { label, has_headers, der }));
             }
         } else if data.is_empty() && line.contains(':') {
             has_headers = true;

@@ -198,7 +198,8 @@ fn discover_by_file(path: &Path) -> anyhow::Result<Kubeconfig> {
             .as_str()
             .with_context(|| format!("discovery file {} has no {name} field", path.display()))
     };
-    let bundle = base64::Engine::decode(&base64::prelude::BASE64_STANDARD, field("certificate-authority-data")?)?;
+    let bundle = gosyntax::base64(field("certificate-authority-data")?)
+        .with_context(|| format!("certificate-authority-data in discovery file {} is not base64", path.display()))?;
     ensure!(
         field("server")?.starts_with("https://"),
         "the server in discovery file {} must be an https:// URL",

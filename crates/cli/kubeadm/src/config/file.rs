@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use anyhow::{Context, bail};
+use anyhow::{Context, bail, ensure};
 use host_setup::files;
 use host_setup::yaml::{self, documents};
 use serde::de::DeserializeOwned;
@@ -20,6 +20,13 @@ const EXTRA_ARGS_FIELDS: [&str; 5] = [
     "/nodeRegistration/kubeletExtraArgs",
 ];
 
+/// An unquoted version as it was written. As a number, 1.40 would be 1.4.
+#[derive(serde::Deserialize)]
+#[serde(rename_all = "camelCase")]
+struct VersionText {
+    kubernetes_version: String,
+}
+
 impl Host {
     /// Replaces the host's settings with the documents of a configuration file, if one is given.
     pub fn load_config_file(&mut self, path: Option<&Path>, purpose: ConfigCommand) -> anyhow::Result<RunOptions> {
@@ -32,7 +39,10 @@ impl Host {
         let (mut run, mut joining, mut resetting) = (RunOptions::default(), None, Default::default());
         let (mut upgrading, mut configures_podnet, mut kubernetes_version) = (Default::default(), false, None);
         for document in migrate(text)? {
-            let any: Value = parse(&document)?;
+            let mut any: Value = parse(&document)?;
+            if any["kubernetesVersion"].is_number() {
+                any["kubernetesVersion"] = parse::<VersionText>(&document)?.kubernetes_version.into();
+            }
             let kind = any["kind"].as_str().unwrap_or_default();
             match (any["apiVersion"] == API_VERSION, kind) {
                 (true, "ClusterConfiguration") => self.cluster = decode::<Cluster>(&document)?.inherit(&self.cluster),
@@ -55,6 +65,7 @@ impl Host {
                 ),
             }
             if any["apiVersion"] == API_VERSION {
+                check_flag_names(&any)?;
                 ignored_fields::check_fields(&any)?.iter().for_each(|warning| eprintln!("warning: {warning}"));
             }
             kubernetes_version =
@@ -100,6 +111,25 @@ impl Cluster {
         self.ingress_image.take_if(|image| image == host_setup::ingress::DEFAULT_IMAGE);
         self
     }
+}
+
+/// Refuses names in `extraArgs` and `kubeletExtraArgs` that would keep a daemon from starting.
+fn check_flag_names(section: &Value) -> anyhow::Result<()> {
+    for (field, value) in section.as_object().into_iter().flatten() {
+        let flags = value.as_array().filter(|_| matches!(&**field, "extraArgs" | "kubeletExtraArgs"));
+        for name in flags.into_iter().flatten().map(|flag| flag["name"].as_str().unwrap_or_default()) {
+            // What follows the name may be a secret value.
+            let shown = name.split(['=', ' ']).next().unwrap_or_default();
+            let bare = shown.trim_start_matches('-');
+            ensure!(!bare.is_empty(), "{field}: a flag has no name");
+            ensure!(
+                name == bare,
+                "{field}: write {shown} as `name: {bare}`, without dashes, and its value as `value:`"
+            );
+        }
+        check_flag_names(value).with_context(|| format!("in {field}"))?;
+    }
+    Ok(())
 }
 
 /// Errors omit the surrounding lines of the file, which may contain a token.

@@ -450,6 +450,11 @@ pub(crate) mod tests {
         check("imageRepo: x", "line 4");
         check("imageRepository: x\nkubernetesVersion: v1.36.2\netcd: {local: {dataDir: /var/lib/etcd}}", "");
         check("kubernetesVersion: v1.35.0", "supports 1.36 and 1.37");
+        check("kubernetesVersion: 1.37", "");
+        check("kubernetesVersion: 1.40", "version \"1.40\"");
+        check("kind: InitConfiguration", "separate documents with a line of `---`");
+        check("etcd: {local: {extraArgs: [{name: --v, value: '2'}]}}", "write --v as `name: v`");
+        check("scheduler: {extraArgs: [{name: v=2}]}", "its value as `value:`");
         check("etcd: {local: {dataDir: /fast}}", "etcd.local.dataDir");
         check("apiServer: {extraVolumes: [{hostPath: /a, mountPath: /b}]}", "apiServer.extraVolumes");
         check("etcd: {external: {endpoints: ['https://a:1']}}", "caFile");

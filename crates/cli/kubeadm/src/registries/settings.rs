@@ -11,13 +11,12 @@ use host_setup::registry_syntax as syntax;
 use rustls::pki_types::pem::PemObject as _;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use serde::{Deserialize, Serialize};
+use serde_saphyr::granit_parser::{Event, Parser};
 
 /// The name of the entry whose mirrors apply to registries without their own.
 const WILDCARD_REGISTRY: &str = "*";
 /// Leaves room for suffixes in a file name of 255 bytes.
 const MAX_NAME_BYTES: usize = 200;
-const EXPECTED: &str = "expected `registries:`, with an entry for each HOST[:PORT] or \"*\" that has only the fields \
-    mirrors (a list), username, password, caFile, certFile, keyFile and insecure; quote \"*\" and passwords";
 
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
@@ -68,38 +67,39 @@ impl Settings {
     pub(super) fn parse(text: &str, read: &dyn Fn(&Path) -> anyhow::Result<String>) -> anyhow::Result<Self> {
         let file: File = daemon::config::yaml(text).map_err(|error| {
             let line = error.location().map(|at| format!("line {}: ", at.line())).unwrap_or_default();
-            let is_repeated = matches!(error.without_snippet(), serde_saphyr::Error::DuplicateMappingKey { .. });
-            anyhow!("{line}{}", if is_repeated { "a key is repeated" } else { EXPECTED })
+            anyhow!("{line}{}", describe(error.without_snippet()))
         })?;
         let pem = |path: Option<PathBuf>| {
             let text = path.map(|path| read(&path)).transpose()?;
             anyhow::Ok(text.map(|text| format!("{}\n", text.trim_end())))
         };
+        let entry = |name: &str, given: FileEntry| {
+            validate_name(name)?;
+            let FileEntry { mirrors, username, password, ca_file, cert_file, key_file, insecure } = given;
+            ensure!(cert_file.is_some() == key_file.is_some(), "registry {name} needs both certFile and keyFile");
+            let client = pem(cert_file)?.zip(pem(key_file)?).map(|(chain, key)| chain + &key);
+            let entry = Entry { mirrors, username, password, ca: pem(ca_file)?, client, insecure };
+            validate(name, &entry).map(|()| entry)
+        };
         let mut entries = BTreeMap::new();
         for (name, given) in
             file.registries.context("`registries` has no entries: to remove all, write `registries: {}`")?
         {
-            validate_name(&name)?;
-            let FileEntry { mirrors, username, password, ca_file, cert_file, key_file, insecure } = given;
-            ensure!(cert_file.is_some() == key_file.is_some(), "registry {name} needs both certFile and keyFile");
-            let client = pem(cert_file)?.zip(pem(key_file)?).map(|(chain, key)| chain + &key);
-            entries.insert(name, Entry { mirrors, username, password, ca: pem(ca_file)?, client, insecure });
+            let entry = entry(&name, given).with_context(|| format!("line {}", line_of(text, &name)))?;
+            entries.insert(name, entry);
         }
-        Self::new(entries)
+        Ok(Self(entries))
     }
 
     /// Reads the stored form. It is validated again, because anyone who can write the Secret controls it.
     pub(super) fn decode(json: &[u8]) -> anyhow::Result<Self> {
-        Self::new(serde_json::from_slice(json).ok().context("it has an unknown format")?)
+        let entries: BTreeMap<String, Entry> = serde_json::from_slice(json).ok().context("it has an unknown format")?;
+        entries.iter().try_for_each(|(name, entry)| validate(name, entry))?;
+        Ok(Self(entries))
     }
 
     pub(super) fn encode(&self) -> String {
         serde_json::json!(self.0).to_string()
-    }
-
-    fn new(entries: BTreeMap<String, Entry>) -> anyhow::Result<Self> {
-        entries.iter().try_for_each(|(name, entry)| validate(name, entry))?;
-        Ok(Self(entries))
     }
 
     pub(super) fn is_empty(&self) -> bool {
@@ -165,6 +165,36 @@ impl Settings {
         };
         self.0.iter().map(describe).collect()
     }
+}
+
+/// Names the cause of a decoding error without any text of the file.
+fn describe(error: &serde_saphyr::Error) -> &'static str {
+    use serde_saphyr::Error::{
+        ExternalMessage, InvalidScalar, Message, MultipleDocuments, SerdeUnknownField, UnknownAnchor,
+    };
+    match error {
+        Message { msg, .. } if msg.contains(daemon::config::REPEATED_KEY) => "a key is repeated",
+        SerdeUnknownField { .. } => {
+            "unknown field: under `registries:`, each HOST[:PORT] or \"*\" has only mirrors, username, password, caFile, \
+             certFile, keyFile and insecure"
+        }
+        ExternalMessage { .. } | UnknownAnchor { .. } => {
+            "invalid YAML: indent with spaces, and quote \"*\" and passwords"
+        }
+        MultipleDocuments { .. } => "the file has more than one YAML document",
+        InvalidScalar { .. } => "insecure must be true or false",
+        _ => {
+            "wrong type: `registries` and each of its entries are maps, mirrors is a list, and other fields are single values"
+        }
+    }
+}
+
+/// Returns the number of the first line on which `key` is a scalar.
+fn line_of(text: &str, key: &str) -> usize {
+    let mut events = Parser::new_from_str(text).map_while(Result::ok);
+    events
+        .find(|(event, _)| matches!(event, Event::Scalar(value, ..) if value == key))
+        .map_or(1, |(_, at)| at.start.line())
 }
 
 fn validate_name(name: &str) -> anyhow::Result<()> {
@@ -236,9 +266,11 @@ pub(super) mod tests {
             ("'me:sesame@a.test': {}", "invalid registry"),
             ("a.test: {password: sesame}", "both username and password"),
             ("a.test: {username: me, password: ''}", "is empty"),
-            ("a.test: {username: me, password: open,sesame}", "line 1: expected"),
-            ("a.test: {username: me, password: *sesame}", "line 1: expected"),
-            ("a.test: {insecure: sesame}", "line 1: expected"),
+            ("a.test: {username: me, password: open,sesame}", "line 1: unknown field"),
+            ("a.test: {username: me, password: *sesame}", "line 1: invalid YAML"),
+            ("a.test: {insecure: sesame}", "line 1: insecure must be"),
+            ("a.test: {mirrors: sesame}", "line 1: wrong type"),
+            ("a.test: {},\n  b.test: {username: me}", "line 2: registry b.test needs both"),
             ("a.test: {}, a.test: {}", "a key is repeated"),
             ("a.test: {mirrors: ['https://:sesame@m.test']}", "without credentials"),
             ("a.test: {mirrors: ['https://m.test/?sesame']}", "must have the form"),

@@ -112,9 +112,7 @@ fn status(mut fields: Map<String, Value>) -> Status {
 }
 
 fn decode_patch_operations(patch: &str) -> Result<Vec<Map<String, Value>>, String> {
-    let bytes = base64::prelude::BASE64_STANDARD
-        .decode(patch.replace(['\r', '\n'], ""))
-        .map_err(|e| format!("response.patch: {e}"))?;
+    let bytes = gosyntax::base64(patch).map_err(|e| format!("response.patch: {e}"))?;
     serde_json::from_slice(&bytes).map(Option::unwrap_or_default).map_err(|e| format!("response.patch: {e}"))
 }
 

@@ -5,7 +5,6 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use anyhow::Context as _;
-use base64::Engine as _;
 use jiff::Timestamp;
 use kubelet_config::settings::Settings;
 use serde_json::{Value, json};
@@ -106,7 +105,7 @@ impl CurrentContext {
             user["exec"]["command"] = json!(path.with_file_name(command));
         }
         let part = |field: &str| match (non_empty(&user[format!("{field}-data")]), non_empty(&user[field])) {
-            (Some(data), _) => Ok(String::from_utf8(base64::prelude::BASE64_STANDARD.decode(data)?)?),
+            (Some(data), _) => Ok(String::from_utf8(gosyntax::base64(data)?)?),
             (None, Some(named)) => daemon::text::read(named).context(named.to_owned()),
             (None, None) => Ok(String::new()),
         };

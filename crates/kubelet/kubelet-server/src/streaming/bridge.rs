@@ -64,7 +64,7 @@ impl Subprotocol {
             Message::Binary(bytes) => Some(bytes),
             Message::Text(text) if self.is_base64 => {
                 let (channel, data) = text.split_at_checked(1)?;
-                let data = BASE64.decode(data).ok()?;
+                let data = gosyntax::base64(data).ok()?;
                 Some([&[channel.parse().ok()?], data.as_slice()].concat().into())
             }
             // Python's client sends strings as text messages.

@@ -3,8 +3,6 @@
 use std::path::PathBuf;
 
 use anyhow::{Context as _, bail, ensure};
-use base64::Engine as _;
-use base64::prelude::BASE64_STANDARD;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, pem::PemObject as _};
 use rustls::sign::CertifiedKey;
 
@@ -52,10 +50,7 @@ impl ReferencedFiles {
     /// Returns the base64 `data` if it is set, and otherwise the content of `file`.
     pub fn read(&mut self, data: &Text, file: &Text) -> anyhow::Result<Option<Vec<u8>>> {
         if let Some(data) = data.get() {
-            return BASE64_STANDARD
-                .decode(String::from_iter(data.split_whitespace()))
-                .map(Some)
-                .context("invalid base64");
+            return gosyntax::base64(&String::from_iter(data.split_whitespace())).map(Some).context("invalid base64");
         }
         let Some(file) = file.get().map(|file| self.base.join(file)) else { return Ok(None) };
         let bytes = std::fs::read(&file).with_context(|| format!("cannot read {}", file.display()))?;

@@ -3,8 +3,6 @@
 use std::net::Ipv6Addr;
 use std::sync::LazyLock;
 
-use base64::Engine as _;
-use base64::engine::general_purpose::{GeneralPurpose, PAD};
 use regex::Regex;
 
 use crate::cel::duration;
@@ -68,9 +66,7 @@ fn is_cidr(text: &str) -> bool {
 }
 
 pub(crate) fn bytes(text: &str) -> Option<Vec<u8>> {
-    const BASE64: GeneralPurpose =
-        GeneralPurpose::new(&base64::alphabet::STANDARD, PAD.with_decode_allow_trailing_bits(true));
-    BASE64.decode(text).ok()
+    gosyntax::base64(text).ok()
 }
 
 /// Accepts numbers with leading zeros too.

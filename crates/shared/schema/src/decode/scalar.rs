@@ -3,7 +3,7 @@
 use api::meta;
 use api::quantity::Quantity;
 use base64::Engine;
-use base64::engine::general_purpose::{GeneralPurpose, GeneralPurposeConfig, STANDARD};
+use base64::engine::general_purpose::STANDARD;
 use serde_json::{Number, Value};
 
 use super::go;
@@ -80,10 +80,6 @@ pub(super) fn zero(scalar: Scalar) -> Option<Value> {
     }
 }
 
-/// Go's base64 decoder accepts trailing bits that are not zero.
-const LENIENT_BASE64: GeneralPurpose =
-    GeneralPurpose::new(&base64::alphabet::STANDARD, GeneralPurposeConfig::new().with_decode_allow_trailing_bits(true));
-
 /// Secrets can be large, and are nearly always canonical already. Then only their last group needs decoding.
 fn bytes(text: &str) -> Result<Value, ScalarError> {
     let length = text.len().saturating_sub(1) / 4 * 4;
@@ -102,7 +98,7 @@ fn canonical_base64(text: &str) -> Result<String, String> {
     if let Some(at) = go::base64_error(text) {
         return Err(format!("illegal base64 data at input byte {at}"));
     }
-    let bytes = LENIENT_BASE64.decode(text.replace(['\r', '\n'], "")).map_err(|error| error.to_string())?;
+    let bytes = gosyntax::base64(text).map_err(|error| error.to_string())?;
     Ok(STANDARD.encode(bytes))
 }
 

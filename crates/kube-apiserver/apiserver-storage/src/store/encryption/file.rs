@@ -4,7 +4,6 @@ use std::path::Path;
 use std::time::Duration;
 
 use anyhow::{Context as _, anyhow, bail, ensure};
-use base64::Engine as _;
 use serde::Deserialize;
 use zeroize::Zeroizing;
 
@@ -157,7 +156,7 @@ fn local_providers(
 ) -> anyhow::Result<Vec<(String, Provider)>> {
     ensure!(!given.keys.is_empty(), "provider {kind} has no keys");
     let one = |Key { name, secret }| {
-        let bytes = base64::prelude::BASE64_STANDARD.decode(Zeroizing::new(secret)).ok().map(Zeroizing::new);
+        let bytes = gosyntax::base64(&Zeroizing::new(secret)).ok().map(Zeroizing::new);
         let cipher = make(&bytes.with_context(|| format!("the secret of key {name} is not base64"))?);
         let cipher = cipher.map_err(|why| anyhow!("{name}: {why}"))?;
         Ok((format!("k8s:enc:{kind}:v1:{name}:"), Provider::Local(Box::new(cipher))))
