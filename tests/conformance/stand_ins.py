@@ -45,7 +45,12 @@ def program(path: str, source: str | Path, mode: int = 0o755) -> Files:
     if not found:
         raise RuntimeError(f"the stand-in images need the program {source}")
     libraries = subprocess.run(["ldd", found], capture_output=True, text=True).stdout.split()
-    return {path: file(found, mode)} | {word[1:]: file(word) for word in libraries if word.startswith("/")}
+    # The image has no ld.so.cache, so libraries from other directories go where the loader looks by default.
+    return {path: file(found, mode)} | {
+        word[1:] if word.startswith(("/lib", "/usr/lib")) else f"usr/lib/{Path(word).name}": file(word)
+        for word in libraries
+        if word.startswith("/")
+    }
 
 
 def tools(*names: str) -> Files:
