@@ -137,15 +137,23 @@ pub fn signer(
     move |ca, leaf| Ok(load_ca(&certs, ca, now)?.with_key_algorithm(algorithm).issue_for(leaf, lifetime, now)?)
 }
 
-/// Loads a CA and its key. Fails if it is missing or has expired.
+/// Loads a CA and its key. Fails if it is missing or not valid at `now`.
 pub fn load_ca(certs: &Path, ca: Ca, now: Timestamp) -> anyhow::Result<Authority> {
     let base = certs.join(ca.path());
     let name = format!("CA certificate {}.crt", base.display());
     let pair =
         read_pair(&base)?.with_context(|| format!("{name} is missing: run `kubeadm init phase certs all` first"))?;
     let authority = Authority::load(&pair).context(name.clone())?;
-    if inspect::facts(authority.cert_pem())?.expired(now) {
+    let facts = inspect::facts(authority.cert_pem())?;
+    if facts.expired(now) {
         bail!("{name} has expired and must be replaced manually");
+    }
+    // Certificates that are signed now would replace good ones, and have expired once the clock is right.
+    if now < facts.not_before {
+        bail!(
+            "{name} is not valid before {}, and this host's clock says {now:.0}: correct the clock",
+            facts.not_before
+        );
     }
     Ok(authority)
 }
@@ -352,6 +360,10 @@ mod tests {
         std::fs::copy(dirs.certs.join("scheduler.key"), dirs.certs.join("metrics.key")).expect("writable");
         assert_eq!(ensure(&dirs, &moved, later), ["metrics.crt"], "a renewal was interrupted");
         assert!(ensure(&dirs, &moved, now).contains(&"admin.conf".to_owned()), "the clock was put right");
+
+        let error = ensure_all(&dirs, &moved, now - SignedDuration::from_hours(2 * 365 * 24)).expect_err("too early");
+        assert!(format!("{error:#}").contains("correct the clock"), "{error:#}");
+        assert_eq!(ensure(&dirs, &moved, now), Vec::<String>::new(), "a clock that was behind replaced nothing");
     }
 
     #[test]

@@ -95,8 +95,9 @@ impl PodRuntimeObserver {
         let alive: Vec<&String> = containers.iter().map(|c| &c.id).collect();
         self.exited.retain(|id, _| alive.contains(&id));
         self.recursive_mounts.retain(|id, _| alive.contains(&id));
-        runtime.sandboxes.sort_by_key(|s| std::cmp::Reverse(s.created_at));
-        runtime.containers.sort_by_key(|c| std::cmp::Reverse((c.created_at, c.restart_count)));
+        // The counters decide which is newest, because the clock may have been set back since an older one was created.
+        runtime.sandboxes.sort_by_key(|s| std::cmp::Reverse((s.attempt, s.created_at)));
+        runtime.containers.sort_by_key(|c| std::cmp::Reverse((c.restart_count, c.created_at)));
         Ok(self.last.insert(runtime).clone())
     }
 

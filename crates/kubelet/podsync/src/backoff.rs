@@ -6,6 +6,8 @@ use std::time::Duration;
 use jiff::{SignedDuration, Timestamp};
 
 const RESET_AFTER: Duration = Duration::from_secs(600);
+/// A failure that is further in the future than this happened before the clock was set back, and delays nothing.
+const MAX_CLOCK_STEP: Duration = Duration::from_secs(60);
 
 #[derive(Debug, Clone, Copy)]
 struct Entry {
@@ -47,14 +49,12 @@ impl Backoff {
     /// Returns the time of the next retry, or `None` if it need not wait. `failed_at` is the time of the failure.
     pub fn retry_at(&self, key: &str, failed_at: Timestamp, now: Timestamp) -> Option<Timestamp> {
         let due = add_duration(failed_at, self.entry(key, failed_at)?.delay);
-        (now < due).then_some(due)
+        (now < due && failed_at <= add_duration(now, MAX_CLOCK_STEP)).then_some(due)
     }
 
     /// Like [`Backoff::retry_at`], but counts from when the delay was last raised. For failures that have no timestamp.
     pub fn retry_at_since_update(&self, key: &str, now: Timestamp) -> Option<Timestamp> {
-        let entry = self.entry(key, now)?;
-        let due = add_duration(entry.updated, entry.delay);
-        (now < due).then_some(due)
+        self.retry_at(key, self.entry(key, now)?.updated, now)
     }
 
     pub fn delay(&self, key: &str) -> Duration {
@@ -81,6 +81,14 @@ impl Backoff {
 mod tests {
     use super::*;
     use crate::testing::at;
+
+    #[test]
+    fn a_clock_that_is_set_back_does_not_prolong_a_delay() {
+        let mut backoff = Backoff::default();
+        backoff.increase("c", at(3600), at(3600));
+        assert_eq!(backoff.retry_at("c", at(3600), at(3599)), Some(at(3610)));
+        assert_eq!((backoff.retry_at("c", at(3600), at(0)), backoff.retry_at_since_update("c", at(0))), (None, None));
+    }
 
     #[test]
     fn the_delay_doubles_up_to_the_maximum() {

@@ -18,7 +18,7 @@ use crate::reason::Reason;
 use crate::resize::{self, PodCgroup};
 use crate::restart::{self, RestartAll};
 use crate::runtime::{Container, PodRuntime, Sandbox, State};
-use crate::sync_state::SyncState;
+use crate::sync_state::{RETRY_DELAY, SyncState};
 
 /// How often a deferred resize is retried.
 const DEFERRED_RESIZE_RETRY: SignedDuration = SignedDuration::from_secs(10);
@@ -235,7 +235,8 @@ fn schedule_start_job(input: &PlanInput, plan: &mut Plan, mut job: StartJob) {
     if input.sync_state.is_job_running || (job.create_sandbox.is_none() && job.start.is_empty()) {
         return;
     }
-    match input.sync_state.retry_at.filter(|at| *at > input.now) {
+    // A later time was set before the clock went back.
+    match input.sync_state.retry_at.filter(|at| *at > input.now && *at <= input.now + RETRY_DELAY) {
         Some(at) => plan.wake_no_later_than(at),
         None => plan.job = Some(job),
     }

@@ -2,7 +2,6 @@
 
 use std::time::Duration;
 
-use jiff::Timestamp;
 use k8s_openapi::api::core::v1::Probe;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord)]
@@ -94,11 +93,10 @@ impl ProbeState {
         ProbeState { kind, timing, last: None, consecutive: 0, result: None, is_stopped: false }
     }
 
-    /// Returns whether to probe an instance at `now`. `started` means that its startup probe, if any, has succeeded.
-    pub fn is_due(&self, started: bool, started_at: Timestamp, now: Timestamp) -> bool {
+    /// Returns whether to probe an instance of this age. `started` means that its startup probe, if any, has succeeded.
+    pub fn is_due(&self, started: bool, age: Duration) -> bool {
         let is_enabled = if self.kind == Kind::Startup { !started } else { started };
-        let age = now.duration_since(started_at);
-        is_enabled && !self.is_stopped && age.unsigned_abs() >= self.timing.initial_delay && !age.is_negative()
+        is_enabled && !self.is_stopped && age >= self.timing.initial_delay
     }
 
     /// Returns whether this instance will never be probed again.
@@ -127,7 +125,6 @@ impl ProbeState {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::testing::at;
 
     fn machine(kind: Kind, success: i32, failure: i32) -> ProbeState {
         let probe = Probe {
@@ -163,14 +160,14 @@ mod tests {
     #[test]
     fn gates() {
         let readiness = machine(Kind::Readiness, 1, 1);
-        assert!(!readiness.is_due(true, at(0), at(4)), "initial delay");
-        assert!(readiness.is_due(true, at(0), at(5)));
-        assert!(!readiness.is_due(false, at(0), at(5)), "waits for the startup probe");
+        assert!(!readiness.is_due(true, Duration::from_secs(4)), "initial delay");
+        assert!(readiness.is_due(true, Duration::from_secs(5)));
+        assert!(!readiness.is_due(false, Duration::from_secs(5)), "waits for the startup probe");
         let mut startup = machine(Kind::Startup, 1, 1);
-        assert!(startup.is_due(false, at(0), at(5)));
-        assert!(!startup.is_due(true, at(0), at(5)) && startup.is_finished(true));
+        assert!(startup.is_due(false, Duration::from_secs(5)));
+        assert!(!startup.is_due(true, Duration::from_secs(5)) && startup.is_finished(true));
         startup.record(Outcome::Failure);
-        assert!(!startup.is_due(false, at(0), at(9)) && startup.is_finished(false));
+        assert!(!startup.is_due(false, Duration::from_secs(9)) && startup.is_finished(false));
     }
 
     #[test]

@@ -4,7 +4,7 @@ use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{LinuxContainerUser, ResourceRequirements};
 use serde::{Deserialize, Serialize};
 
-/// A pod's sandboxes and container instances, each newest first.
+/// A pod's sandboxes and the instances of its containers. Of each, a newer one comes before an older one.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub struct PodRuntime {
     pub sandboxes: Vec<Sandbox>,

@@ -15,7 +15,7 @@ use crate::{lost_containers, pod};
 
 /// The retry delay for failures that have no back-off of their own. A change of a referenced object wakes the worker
 /// sooner.
-const RETRY_DELAY: Duration = Duration::from_secs(5);
+pub(crate) const RETRY_DELAY: Duration = Duration::from_secs(5);
 
 /// A worker's state between plans. It checkpoints the parts that must survive a kubelet restart. Back-offs do not.
 #[derive(Debug, Clone, Default)]

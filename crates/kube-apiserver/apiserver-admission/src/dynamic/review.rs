@@ -1,7 +1,6 @@
 //! AdmissionReview: the request to a webhook, and the decoding of its response.
 
 use api::ApiError;
-use base64::Engine as _;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Status;
 use serde::Deserialize;
 use serde_json::{Map, Value, json};

@@ -134,7 +134,7 @@ fn nominated_node<'a>(attempt: &Attempt<'a>) -> Option<&'a NodeInfo> {
     let (pod, snapshot) = (attempt.cycle.pod, attempt.cycle.snapshot);
     // The snapshot has the nomination first: the pod's status is written only after the last eviction.
     let at = snapshot.node_index(snapshot.nomination(&pod.uid).unwrap_or(&pod.nominated_node))?;
-    attempt.diagnosis.for_node(at).is_none_or(|it| it.rejection.resolvable).then(|| &snapshot.nodes()[at])
+    attempt.diagnosis.for_node(at).is_none_or(|it| it.rejection.resolvable).then(|| &*snapshot.nodes()[at])
 }
 
 /// Returns the indexes of the nodes that failed a filter as `Unschedulable`, not `UnschedulableAndUnresolvable`.

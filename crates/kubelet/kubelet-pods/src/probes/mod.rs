@@ -10,13 +10,13 @@ use std::time::Duration;
 
 use client::recorder::Type;
 use cri::v1::ExecSyncResponse;
-use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{Container, Pod, Probe};
 use kubelet_common::dependencies;
 use kubelet_common::deps::{HasCri, HasEvents};
 use podsync::probe::{Kind, ProbeState, Timing};
 use podsync::{Outcome, PodRuntime, State, pod as spec};
 use tokio::task::AbortHandle;
+use tokio::time::Instant;
 
 use crate::clock;
 use crate::entry::PodEntry;
@@ -84,7 +84,8 @@ impl ProbeManager {
                     probe: probe.clone(),
                     id: instance.id.clone(),
                     kind,
-                    started_at,
+                    first_seen: Instant::now(),
+                    age_when_seen: Duration::try_from(clock::now().duration_since(started_at)).unwrap_or_default(),
                 };
                 self.running.insert(key, tokio::spawn(task.run()).abort_handle());
             }
@@ -99,10 +100,17 @@ struct ProbeTask {
     probe: Probe,
     id: String,
     kind: Kind,
-    started_at: Timestamp,
+    first_seen: Instant,
+    /// Zero if the clock has been set back to before the container's start.
+    age_when_seen: Duration,
 }
 
 impl ProbeTask {
+    /// How long the container has run. Later steps of the wall clock do not change it.
+    fn age(&self) -> Duration {
+        self.age_when_seen + self.first_seen.elapsed()
+    }
+
     async fn run(self) {
         let timing = Timing::of(&self.probe);
         let mut state = ProbeState::new(self.kind, timing);
@@ -115,7 +123,7 @@ impl ProbeTask {
             if state.is_finished(started) {
                 return;
             }
-            if state.is_due(started, self.started_at, clock::now()) {
+            if state.is_due(started, self.age()) {
                 self.probe_and_record(&mut state, timing).await;
             } else if !started && self.kind != Kind::Startup {
                 // Checks again soon, so that probing begins right after the startup probe succeeds instead of a period
@@ -128,8 +136,7 @@ impl ProbeTask {
     /// Waits before the first probe. A new container waits for its initial delay. After a kubelet restart, probes are
     /// spread over their period, so that they do not all run at once.
     async fn initial_delay(&self, timing: Timing) {
-        let age = clock::now().duration_since(self.started_at);
-        let age = Duration::try_from(age).unwrap_or_default();
+        let age = self.age();
         let delay = if self.kind == Kind::Liveness { timing.first_period_after_delay() } else { timing.initial_delay };
         let pause = match delay.checked_sub(age) {
             Some(rest) => rest,
@@ -145,7 +152,7 @@ impl ProbeTask {
     }
 
     async fn probe_and_record(&self, state: &mut ProbeState, timing: Timing) {
-        let (timeout, age) = (timing.timeout, clock::now().duration_since(self.started_at).unsigned_abs());
+        let (timeout, age) = (timing.timeout, self.age());
         let mut report = self.probe(timeout).await;
         for _ in 1..ATTEMPTS {
             if report.is_ok() {
