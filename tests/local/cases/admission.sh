@@ -25,7 +25,20 @@ refuses 'must be default or an image' coxswain up --ingress --ingress-image http
 coxswain up --ingress --ingress-image registry.test/traefik:mirrored --disable metrics
 coxswain kubeconfig --merge
 traefik_runs registry.test/traefik:mirrored
-coxswain up --ingress-image default
+kubectl create -f - <<END
+apiVersion: apiextensions.k8s.io/v1
+kind: CustomResourceDefinition
+metadata:
+  name: tlsroutes.gateway.networking.k8s.io
+  annotations: {api-approved.kubernetes.io: "unapproved, stands in for an older release"}
+spec:
+  group: gateway.networking.k8s.io
+  names: {kind: TLSRoute, plural: tlsroutes}
+  scope: Namespaced
+  versions: [{name: v1alpha2, served: true, storage: true, schema: {openAPIV3Schema: {type: object}}}]
+END
+prints 'do not serve v1: tlsroutes' coxswain up --ingress-image default
+kubectl delete crd tlsroutes.gateway.networking.k8s.io
 traefik_runs library/traefik:v3
 kubectl -n kube-system set image daemonset/coxswain-traefik traefik=traefik:v3.99.0
 

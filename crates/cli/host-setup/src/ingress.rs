@@ -62,7 +62,12 @@ pub fn apply(api: &Api, crd_dir: &Path, settings: &Settings) -> anyhow::Result<V
         }
         Ok(())
     }))?;
-    Ok(warning.into_iter().chain(choice.warning).collect())
+    Ok(warning.into_iter().chain(crds::version_problem(api)?).chain(choice.warning).collect())
+}
+
+/// Returns why an installed Traefik cannot serve the Gateway API, if the cause is a CRD's version.
+pub fn gateway_problem(api: &Api) -> anyhow::Result<Option<String>> {
+    if api.find(DAEMON_SET)?.is_some() { crds::version_problem(api) } else { Ok(None) }
 }
 
 /// Whether [`apply`] would replace the image of a running Traefik with the pinned one.

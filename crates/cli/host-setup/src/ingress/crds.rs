@@ -7,7 +7,7 @@ use anyhow::{Context as _, ensure};
 use serde_json::Value;
 use ureq::tls::{RootCerts, TlsConfig};
 
-use crate::rest::{Api, has_condition};
+use crate::rest::{Api, each, has_condition};
 use crate::{files, system};
 
 const SOURCE: &str = "https://raw.githubusercontent.com/kubernetes-sigs/gateway-api/v1.5.1/config/crd/standard";
@@ -35,6 +35,23 @@ pub fn missing_crds(api: &Api) -> anyhow::Result<Vec<PinnedCrd>> {
     let if_missing =
         |pin: PinnedCrd| api.find(&format!("{CRDS}/{}.{GROUP}", pin.0)).map(|live| live.is_none().then_some(pin));
     PINNED_CRDS.into_iter().map(if_missing).filter_map(Result::transpose).collect()
+}
+
+/// Describes the CRDs that are too old. Traefik serves no Gateway while one kind that it watches lacks `v1`.
+pub fn version_problem(api: &Api) -> anyhow::Result<Option<String>> {
+    let mut old = Vec::new();
+    for (plural, _) in PINNED_CRDS {
+        let serves_v1 =
+            |crd: &Value| each(&crd["spec"]["versions"]).any(|it| it["name"] == "v1" && it["served"] == true);
+        old.extend(api.find(&format!("{CRDS}/{plural}.{GROUP}"))?.filter(|crd| !serves_v1(crd)).map(|_| plural));
+    }
+    Ok((!old.is_empty()).then(|| {
+        format!(
+            "Traefik serves no Gateway, because these CRDs of {GROUP} do not serve v1: {}. Upgrade them to Gateway API \
+             v1.5.1 or later",
+            old.join(", ")
+        )
+    }))
 }
 
 /// Reads the CRDs from `$COXSWAIN_GATEWAY_API_DIR`, or else from `cache`, into which missing files are downloaded.

@@ -33,7 +33,11 @@ pub fn checks(
             "run `kubeadm doctor` on that node",
             if has_proxies { |api, _| proxies::check(&api) } else { skip_proxy_check },
         ),
-        check("Cluster", "`coxswain why -A` shows the evidence and the steps", find_faults),
+        check("Cluster", "`coxswain why -A` shows the evidence and the steps", |api, deadline| {
+            let gateways = host_setup::ingress::gateway_problem(&api).ok().flatten();
+            let fail = |problem| Finding::fail(problem).with_fix("apply the newer CRDs; kubeadm never replaces yours");
+            find_faults(api, deadline).into_iter().chain(gateways.map(fail)).collect()
+        }),
     ]
 }
 
