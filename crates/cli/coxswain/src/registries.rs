@@ -5,7 +5,6 @@ use std::net::SocketAddr;
 use std::path::PathBuf;
 
 use anyhow::{Context as _, ensure};
-use base64::prelude::{BASE64_STANDARD, Engine as _};
 use host_setup::registry_syntax::{self as syntax, loopback_address, quote};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;

@@ -193,7 +193,7 @@ fn describe(error: &serde_saphyr::Error) -> &'static str {
 fn line_of(text: &str, key: &str) -> usize {
     let mut events = Parser::new_from_str(text).map_while(Result::ok);
     events
-        .find(|(event, _)| matches!(event, Event::Scalar(value, ..) if value == key))
+        .find(|(event, _)| matches!(event, Event::Scalar { value, .. } if value == key))
         .map_or(1, |(_, at)| at.start.line())
 }
 
