@@ -3,12 +3,12 @@
 use std::collections::{BTreeMap, HashMap};
 use std::net::IpAddr;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use client::informer::Change;
 use ipnet::IpNet;
 use k8s_openapi::api::core::v1::{Node, Pod};
-use parking_lot::RwLock;
+use parking_lot::{Mutex, RwLock};
 use tokio::sync::{Notify, Semaphore};
 
 /// The Node annotation in which the kubelet lists the host's addresses that are not in the Node's status.
@@ -19,6 +19,8 @@ const PRIVATE_NETWORKS: &str =
 /// How long a query waits for its sender to become known. Resolvers retry after 2.5 s or more.
 const UNKNOWN_CLIENT_WAIT: Duration = Duration::from_secs(2);
 const MAX_WAITING_QUERIES: usize = 256;
+/// Limits how often unknown clients make the server list its interfaces.
+const HOST_ADDRESSES_MAX_AGE: Duration = Duration::from_secs(1);
 
 pub struct AllowedClients {
     allowed: Vec<IpNet>,
@@ -27,11 +29,19 @@ pub struct AllowedClients {
     private: Vec<IpNet>,
     /// The number of Nodes and Pods that have each network, grouped by prefix length. A lookup tries each length.
     in_cluster: RwLock<BTreeMap<u8, HashMap<IpNet, usize>>>,
+    /// This host's addresses, and when they were read.
+    host_addresses: Mutex<(Vec<IpAddr>, Instant)>,
     knows_nodes: AtomicBool,
     refusals: AtomicU64,
     first_unknown: Notify,
     changed: Notify,
     waiting: Semaphore,
+}
+
+fn interface_addresses() -> Vec<IpAddr> {
+    let all = nix::ifaddrs::getifaddrs().into_iter().flatten().filter_map(|interface| interface.address);
+    all.filter_map(|it| it.as_sockaddr_in().map(|v4| v4.ip().into()).or(it.as_sockaddr_in6().map(|v6| v6.ip().into())))
+        .collect()
 }
 
 impl AllowedClients {
@@ -40,6 +50,7 @@ impl AllowedClients {
             allowed: allowed.to_vec(),
             private: PRIVATE_NETWORKS.split_whitespace().map(|text| text.parse().expect("our own list")).collect(),
             in_cluster: RwLock::default(),
+            host_addresses: Mutex::new((interface_addresses(), Instant::now())),
             knows_nodes: AtomicBool::new(false),
             refusals: AtomicU64::new(0),
             first_unknown: Notify::new(),
@@ -122,6 +133,15 @@ impl AllowedClients {
         }
         let all = self.in_cluster.read();
         all.iter().any(|(bits, counts)| IpNet::new(ip, *bits).is_ok_and(|around| counts.contains_key(&around.trunc())))
+            || self.is_host_address(ip)
+    }
+
+    fn is_host_address(&self, ip: IpAddr) -> bool {
+        let mut known = self.host_addresses.lock();
+        if known.1.elapsed() > HOST_ADDRESSES_MAX_AGE {
+            *known = (interface_addresses(), Instant::now());
+        }
+        known.0.contains(&ip)
     }
 }
 

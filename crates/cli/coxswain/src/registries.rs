@@ -118,6 +118,8 @@ pub(crate) fn loopback_endpoints(registries: &Registries, proxy: &Proxy) -> BTre
 
 #[cfg(test)]
 mod tests {
+    use base64::prelude::{BASE64_STANDARD, Engine as _};
+
     use super::*;
 
     #[test]
