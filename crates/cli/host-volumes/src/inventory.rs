@@ -150,14 +150,13 @@ impl VolumeHost {
         if self.may_list {
             return self.api.list(PV_API_PATH);
         }
-        let is_name = |name: &&str| name.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-.".contains(&byte));
         let get = |name: &str| match self.api.find(&format!("{PV_API_PATH}/{name}")) {
             Err(error) if local_volumes::is_no_relationship_error(&error.to_string()) => None,
             other => other.transpose(),
         };
         let claimed = self.pod_pv_names()?;
         let names = BTreeSet::from_iter(records.values().map(Record::name).chain(claimed.iter().map(String::as_str)));
-        names.into_iter().filter(|name| !name.is_empty()).filter(is_name).filter_map(get).collect()
+        names.into_iter().filter(|name| local_volumes::is_volume_name(name)).filter_map(get).collect()
     }
 
     /// Returns the names of the PVs of the nodes' pods, which a worker's credentials allow.

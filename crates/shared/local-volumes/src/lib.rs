@@ -5,8 +5,11 @@
 //! [`FINALIZER`] on the PV until the UID leaves that list.
 //!
 //! [`limited`] describes volumes whose size is enforced, and [`moves`] how a volume changes its node or class.
+//! [`deleted`] describes how long a deleted volume is kept, and [`deleted_dir`] stores it.
 
 mod adoption;
+pub mod deleted;
+pub mod deleted_dir;
 pub mod limited;
 pub mod moves;
 mod new_volume;
@@ -21,5 +24,5 @@ pub use reclaim::{Decision, decide, owns_legacy_directory};
 pub use record::{CLAIM_LINKS, DEFAULT_PARENT, LEGACY_RECORDS, MoveDestination, RECORD_COPIES_DIR, RECORDS, Record};
 pub use volume::{
     CREATED, FINALIZER, HELD, VOLUME_TYPE, affinity, bytes, capacity, directory, format_bytes, is_built_in,
-    is_no_relationship_error, is_provisioned, node_name, request,
+    is_no_relationship_error, is_provisioned, is_volume_name, node_name, request,
 };

@@ -6,6 +6,7 @@ use api::volumes::claim_ref;
 use k8s_openapi::api::core::v1::PersistentVolume;
 use serde::{Deserialize, Serialize};
 
+use crate::deleted::Deletion;
 use crate::moves::{Move, REPLACES_ANNOTATION, USE_STALE_ANNOTATION, placeholder_uid};
 use crate::volume::{annotation, directory};
 
@@ -53,6 +54,9 @@ pub struct Record {
     /// The PVs from which the data was moved here.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub replaces: Vec<String>,
+    /// Set from the volume's deletion until it has been brought back and a pod has mounted it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub deletion: Option<Deletion>,
 }
 
 /// The volume to which the data of another was moved.
@@ -86,6 +90,7 @@ impl Record {
             legacy_created: None,
             moved_to: committed.map(|Move { target, node, .. }| MoveDestination { volume: target, node }),
             replaces: replaces.map(str::to_owned).collect(),
+            deletion: None,
         })
     }
 

@@ -66,6 +66,12 @@ pub fn directory(volume: &PersistentVolume) -> Option<&Path> {
     (path.file_name()? == volume.metadata.name.as_deref()?).then_some(path)
 }
 
+/// Whether a PV's name is safe as a component of a file path or a URL.
+pub fn is_volume_name(name: &str) -> bool {
+    name.starts_with(|first: char| first.is_ascii_alphanumeric())
+        && name.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-.".contains(&byte))
+}
+
 /// Pins a PV to one node. The hostname label is for tools and schedulers that ignore `matchFields`.
 pub fn affinity(node: &str, hostname: Option<&str>) -> VolumeNodeAffinity {
     let is = |key: &str, value: &str| {
