@@ -47,13 +47,27 @@ kubectl create -f - <<END
 {apiVersion: storage.k8s.io/v1, kind: StorageClass, provisioner: coxswain.io/local, parameters: {path: /small},
  metadata: {name: small}, volumeBindingMode: WaitForFirstConsumer}
 END
-declare -A requests=([db]=1Mi [logs]=1Mi [big]=100Gi)
-for name in db logs big; do
+declare -A requests=([db]=1Mi [logs]=1Mi [big]=100Gi [older]=100Mi [newer]=100Mi)
+for name in db logs big older newer; do
     kubectl create -f - <<<"{apiVersion: v1, kind: PersistentVolumeClaim, metadata: {name: $name},
         spec: {storageClassName: small, accessModes: [ReadWriteOnce], resources: {requests: {storage: ${requests[$name]}}}}}"
     pod "$name" node-1 "persistentVolumeClaim: {claimName: $name}"
 done
-kubectl wait pod/db pod/logs pod/big --for=condition=Ready --timeout=90s
+kubectl wait pods --all --for=condition=Ready --timeout=90s
+
+# Deleted volumes count as free, and only the oldest makes way for a writer, which keeps running.
+for name in older newer; do
+    write "$name" rows count=100 && volume="$(field "pvc/$name" .spec.volumeName)"
+    kubectl delete "pod/$name" "pvc/$name" && kubectl wait --for=delete "pv/$volume" --timeout=90s
+done
+has_room() { field node/node-1 '.metadata.annotations.local\.coxswain\.io/room' | jq -e '.directories["/small"] > 270e6'; }
+eventually has_room
+prints default/older coxswain volumes list
+write big blob count=80
+eventually prints 'deleted PVC default/older was purged' kubectl get events -A --field-selector reason=DeletedVolumePurged
+kubectl exec big -- rm /v/blob
+prints "Purged $volume of PVC default/newer" coxswain volumes purge --all --force
+[[ -z $(ls -A volumes/.deleted) ]]
 data="$work/volumes/$(field pvc/logs .spec.volumeName)"
 [[ -d $data ]]
 

@@ -176,6 +176,9 @@ copy="$(coxswain volumes list | awk '$2 == "Orphaned" { print $1 }')"
 prints rows cat "$cluster/volumes/$copy/table"
 coxswain volumes remove --force "$copy"
 eventually has_volumes 2
+# Of the deleted volumes, the sources of moves are marked, and the partial copies of aborted moves are not kept.
+prints DeletedOldCopy coxswain volumes list
+jq -se 'all(.replaces == null or (.claimUid as $uid | .path | endswith($uid) | not))' "$cluster"/volumes/.deleted/*/record
 refuses 'PVC default/data-db-0' coxswain node remove node-2
 kubectl get node node-2
 prints 'PVC default/data-db-0' coxswain node remove node-2 --abandon-volumes

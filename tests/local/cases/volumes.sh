@@ -1,5 +1,6 @@
 #!/usr/bin/env bash
 # Default-class volumes are deleted only on the order of their own PV, and orphans can be adopted or removed.
+# Deleted volumes of both classes are kept until they are adopted or purged.
 # shellcheck source=tests/local/lib.sh
 . "$(dirname "$0")/../lib.sh"
 
@@ -9,6 +10,7 @@ use() { pod "$1" node-1 "persistentVolumeClaim: {claimName: $1}"; }
 pv() { kubectl get pvc "$1" -o 'jsonpath={.spec.volumeName}'; }
 policy() { kubectl patch pv "$1" -p "{\"spec\": {\"persistentVolumeReclaimPolicy\": \"$2\"}}"; }
 has_rows() { eventually prints "rows of $1" kubectl exec "$1" -- cat /v/table; }
+listed() { coxswain volumes list | grep -E "^$1 +$2"; }
 events() { kubectl get events -A --field-selector "reason=$1"; }
 
 coxswain up
@@ -22,12 +24,18 @@ apiVersion: v1
 kind: PersistentVolumeClaim
 metadata: {name: vanished}
 spec: {storageClassName: older, accessModes: [ReadWriteOnce], resources: {requests: {storage: 1Mi}}}
+---
+apiVersion: v1
+kind: PersistentVolumeClaim
+metadata: {name: limited}
+spec: {storageClassName: local-limited, accessModes: [ReadWriteOnce], resources: {requests: {storage: 1Mi}}}
 END
-names=(newer retained deleted exported vanished)
+names=(newer retained deleted exported vanished limited purged reloaded brief)
 for name in "${names[@]}"; do claim "$name" && use "$name"; done
 kubectl wait pods --all --for=condition=Ready --timeout=120s
 for name in "${names[@]}"; do kubectl exec "$name" -- sh -c "echo rows of $name >/v/table"; done
 newer="$(pv newer)" retained="$(pv retained)" deleted="$(pv deleted)" exported="$(pv exported)" vanished="$(pv vanished)"
+limited="$(pv limited)" purged="$(pv purged)" reloaded="$(pv reloaded)" brief="$(pv brief)"
 
 # Backup agents need a local PV, at exactly one path that is named after it.
 prints "$newer" kubectl get pv "$newer" -o 'jsonpath={.spec.local.path}'
@@ -38,13 +46,32 @@ refuses 'not orphaned' coxswain volumes remove --force "$newer"
 
 kubectl wait pv --all '--for=jsonpath={.metadata.annotations.local\.coxswain\.io/created}=true' --timeout=60s
 kubectl get pv "$exported" -o json >pv.json && kubectl get pvc exported -o json >pvc.json
-kubectl delete pod retained deleted exported vanished
+kubectl get "pv/$reloaded" pvc/reloaded -o json >reloaded.json
+kubectl delete pod retained deleted exported vanished limited purged reloaded brief
 mv "$cluster/volumes/$vanished" unmounted && use vanished
 policy "$retained" Retain && policy "$exported" Retain
-kubectl delete pvc retained deleted exported
+kubectl delete pvc retained deleted exported limited purged reloaded
 kubectl delete pv "$retained" "$deleted" "$exported" --timeout=90s
-[[ ! -e $cluster/volumes/$deleted ]]
+kubectl wait --for=delete "pv/$limited" "pv/$purged" "pv/$reloaded" --timeout=90s
+[[ ! -e $cluster/volumes/$deleted && ! -e $cluster/volumes/$limited ]]
 prints 'deleting volume directory' coxswain logs node-1.kubelet
+listed "$deleted" 'Deleted +default/deleted +node-1 .* (24h|23h..m)$'
+prints 'kubelet_deleted_local_volumes 4' kubectl get --raw /api/v1/nodes/node-1/proxy/metrics
+refuses 'nothing was purged' coxswain volumes purge "$purged"
+refuses 'no deleted volume' coxswain volumes purge --force "$newer"
+coxswain volumes purge --force "$purged"
+[[ ! -e $cluster/volumes/.deleted/$purged ]]
+refuses 'no volume' coxswain volumes adopt "$purged"
+
+# A restore brings a volume back through the kubelet, and can repeat that until a pod has mounted it.
+route=/api/v1/nodes/node-1/proxy/localVolumes
+for _ in first again; do
+    prints '"claim":"default/reloaded"' kubectl get --raw "$route"
+    kubectl create --raw "$route/$reloaded/undelete" -f /dev/null
+done
+refuses '' kubectl create --raw "$route/$purged/undelete" -f /dev/null
+kubectl create -f reloaded.json && use reloaded
+kubectl annotate node node-1 local.coxswain.io/keep-deleted=1s
 
 # A PV with the policy Delete is restored before its PVC.
 kubectl create -f pv.json
@@ -59,14 +86,25 @@ has_rows exported
 has_rows vanished
 eventually prints "$retained" events VolumeOrphaned
 [[ -s $cluster/volumes/$retained/table ]]
+has_rows reloaded
+refuses '' grep -F default/reloaded <(kubectl get --raw "$route")
+kubectl delete pvc brief && kubectl wait --for=delete "pv/$brief" --timeout=90s
 
 # The store goes back to before any of these volumes.
 coxswain down && rm -r "$cluster/store" && mv backup "$cluster/store" && coxswain up
 eventually prints "$newer" events VolumeOrphaned
 prints "$newer of PVC default/newer" coxswain logs node-1.kubelet
 coxswain volumes adopt "$newer" | kubectl apply -f -
-use newer
+refuses 'volumes purge' coxswain volumes remove --force "$deleted"
+coxswain volumes adopt "$deleted" | kubectl apply -f -
+coxswain volumes adopt "$limited" | kubectl apply -f -
+use newer && use deleted && use limited
 has_rows newer
+has_rows deleted
+has_rows limited
+eventually test ! -e "$cluster/volumes/.deleted/$brief"
+prints 'no deleted volumes' coxswain volumes purge --all
+[[ ! -e $cluster/volumes/$brief ]]
 refuses 'exists with another volume' coxswain volumes adopt "$retained" --claim default/newer
 refuses 'nothing was deleted' coxswain volumes remove "$retained"
 refuses 'no volume' coxswain volumes remove --force ../store

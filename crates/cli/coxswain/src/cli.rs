@@ -119,7 +119,7 @@ enum Command {
     /// Load and list the nodes' container images
     #[command(subcommand)]
     Image(ImageCommand),
-    /// List the built-in volumes, adopt or remove orphaned ones, and move PVCs to another node or class
+    /// List the built-in volumes, adopt or erase orphaned and deleted ones, and move PVCs to another node or class
     Volumes(host_volumes::Volumes),
     /// Explain why an object is broken, or scan a namespace or cluster for problems
     #[command(after_help = WHY_EXIT_CODES)]

@@ -1,11 +1,12 @@
 //! The `volumes` commands that `kubeadm` and `coxswain` both offer, for the volumes of the built-in StorageClasses.
 //!
 //! `inventory` compares a host's directories with the cluster's PVs, and `moving` moves PVCs to another node or class.
-//! [`deleted`] reaches the deleted volumes that nodes still keep.
+//! [`deleted`] reaches the deleted volumes that nodes still keep, and `deleted_on_host` those of this host.
 //! `stranded` is the check before a node is removed. The decisions that daemons share are in `local-volumes`.
 
 mod command;
 pub mod deleted;
+mod deleted_on_host;
 mod inventory;
 mod moving;
 mod stranded;

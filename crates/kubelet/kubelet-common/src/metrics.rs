@@ -64,6 +64,8 @@ struct GlobalMetrics {
     user_namespaced_pods: Counter,
     user_namespaced_pod_errors: Counter,
     orphaned_local_volumes: Gauge,
+    deleted_local_volumes: Gauge,
+    deleted_local_volume_bytes: Gauge,
     local_volume_used: Family<Labels, Gauge>,
     local_volume_requested: Family<Labels, Gauge>,
 }
@@ -106,6 +108,16 @@ impl GlobalMetrics {
             self.orphaned_local_volumes,
         );
         registry.register(
+            "deleted_local_volumes",
+            "Number of deleted volumes of the built-in classes that can still be brought back",
+            self.deleted_local_volumes,
+        );
+        registry.register(
+            "deleted_local_volume_bytes",
+            "Bytes that the deleted volumes of the built-in classes occupy until they are purged",
+            self.deleted_local_volume_bytes,
+        );
+        registry.register(
             "local_volume_used_bytes",
             "Bytes that the files of a default-class volume occupy",
             self.local_volume_used,
@@ -138,6 +150,12 @@ impl GlobalMetrics {
 /// Sets the number of default-class volume directories that have no PersistentVolume.
 pub fn set_orphaned_local_volumes(count: usize) {
     GLOBAL.orphaned_local_volumes.set(count.try_into().unwrap_or(i64::MAX));
+}
+
+/// Sets the number and the total size of the deleted volumes that can still be brought back.
+pub fn set_deleted_local_volumes(count: usize, bytes: u64) {
+    GLOBAL.deleted_local_volumes.set(count.try_into().unwrap_or(i64::MAX));
+    GLOBAL.deleted_local_volume_bytes.set(bytes.try_into().unwrap_or(i64::MAX));
 }
 
 /// Sets the used and the requested bytes of a default-class volume, or removes them. `claim` is `NAMESPACE/NAME`.

@@ -75,7 +75,8 @@ pub async fn run(deps: Arc<dyn EvictionDeps>, pods: Arc<Pods>) {
         let Some(client) = deps.api() else { return std::future::pending().await };
         Box::pin(Monitor::new(deps.settings(), client, deps.events()).run(&VolumeEvictor(&*deps, &pods))).await;
     };
-    tokio::select! { () = work => {}, () = limits => {}, () = volumes => {} }
+    let deleted = Box::pin(kubelet_volumes::purge_deleted_volumes(deps.settings(), deps.cri(), deps.events()));
+    tokio::select! { () = work => {}, () = limits => {}, () = volumes => {}, () = deleted => {} }
 }
 
 struct VolumeEvictor<'a>(&'a dyn EvictionDeps, &'a Pods);

@@ -95,13 +95,15 @@ pub fn pids() -> Option<SignalLevel> {
 }
 
 /// Measures a file system. Omits inodes if it has no fixed number of them, and both signals if it cannot be read.
+/// The space of deleted volumes counts as available, because they are purged as it is needed.
 fn disk_levels(path: &Path, bytes: Signal, inodes: Signal) -> Vec<(Signal, SignalLevel)> {
     let Ok(stat) = nix::sys::statvfs::statvfs(path) else { return Vec::new() };
     let size = stat.fragment_size();
-    let mut levels =
-        vec![(bytes, SignalLevel { available: stat.blocks_available() * size, capacity: stat.blocks() * size })];
+    let deleted = path.metadata().map_or([0, 0], |found| kubelet_volumes::space_of_deleted_volumes(found.dev()));
+    let available = stat.blocks_available() * size + deleted[0];
+    let mut levels = vec![(bytes, SignalLevel { available, capacity: stat.blocks() * size })];
     if stat.files() > 0 {
-        levels.push((inodes, SignalLevel { available: stat.files_free(), capacity: stat.files() }));
+        levels.push((inodes, SignalLevel { available: stat.files_free() + deleted[1], capacity: stat.files() }));
     }
     levels
 }

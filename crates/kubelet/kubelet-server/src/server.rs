@@ -177,6 +177,10 @@ impl Server {
             ["containerLogs", namespace, pod, container] if read => {
                 flatten(logs::serve(self.deps.settings(), &self.pods, &request, [namespace, pod, container]).await)
             }
+            [moves::ROUTE] if read => match kubelet_volumes::list_deleted_volumes(self.deps.settings()).await {
+                Ok(records) => body::json(&records),
+                Err(error) => text(StatusCode::INTERNAL_SERVER_ERROR, error),
+            },
             [moves::ROUTE, name, operation] => {
                 let client = self.authenticator.client();
                 Box::pin(volume_moves::serve(self.deps.settings(), client, request, name, operation)).await

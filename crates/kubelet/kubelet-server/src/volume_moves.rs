@@ -1,4 +1,4 @@
-//! `POST /localVolumes/PV_NAME/OPERATION`, which `volumes move` calls through the API server's node proxy.
+//! `POST /localVolumes/PV_NAME/OPERATION`, which `volumes move` and restores call through the API server's node proxy.
 //!
 //! The method makes every operation need the permission to create `nodes/proxy`, like running a command in a pod.
 
@@ -30,9 +30,11 @@ pub async fn serve(
     }
     let query = Query::of(request.uri());
     let (run, volume) = (query.get("run").unwrap_or_default(), Volume::get(settings, client, name));
+    let incoming = ["bytes", "files"].map(|name| query.get(name).and_then(|it| it.parse().ok()).unwrap_or(0));
     let respond = async {
         Ok::<_, String>(match (operation, query.get("pass").and_then(Pass::parse)) {
-            ("prepare", _) => body::json(&volume.await?.prepare_move().await?),
+            ("undelete", _) => body::json(&kubelet_volumes::undelete_volume(settings, name).await?),
+            ("prepare", _) => body::json(&volume.await?.prepare_move(incoming).await?),
             ("record", _) => body::json(&volume.await?.save_record().await?),
             ("inventory", _) => body::json(&volume.await?.take_inventory(run).await?),
             ("changes", _) => match volume.await?.changed_files(run).await? {

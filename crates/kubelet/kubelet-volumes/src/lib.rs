@@ -29,6 +29,9 @@ pub mod volume_manager;
 mod wiped;
 
 pub use local_device::is_block_device;
+pub use provisioned::deleted::reclaimable as space_of_deleted_volumes;
+pub use provisioned::purger::{find_deleted_volumes, purge_deleted_volumes};
+pub use provisioned::undelete::{list_deleted_volumes, undelete_volume};
 pub use provisioned::usage::{Evictor, Monitor};
 
 #[cfg(test)]

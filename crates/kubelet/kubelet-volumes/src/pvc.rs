@@ -377,7 +377,7 @@ fn prepare_host_path(volume: &PersistentVolume) -> Result<()> {
 pub async fn reclaim(deps: &dyn CsiDeps) {
     let Some(client) = deps.api() else { return std::future::pending().await };
     let (settings, events) = (deps.settings(), deps.events());
-    Box::pin(Reclaimer { settings, client, events }.run(deps.node())).await;
+    Box::pin(Reclaimer { settings, client, events, node: deps.node() }.run()).await;
 }
 
 #[cfg(test)]

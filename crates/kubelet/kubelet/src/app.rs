@@ -162,6 +162,7 @@ impl App {
         if self.ctx.settings.config.make_iptables_util_chains {
             tasks.spawn(crate::firewall::run());
         }
+        kubelet_volumes::find_deleted_volumes(&self.ctx.settings).await;
         let authenticator = Authenticator::new(self.ctx.api.clone(), &self.ctx.settings);
         let (health, tracing) = (self.health.clone(), self.tracing.clone());
         let server = server::Server::new(self.ctx.clone(), self.pods.clone(), health, authenticator, tracing);

@@ -147,6 +147,11 @@ impl Thresholds {
         let hard = self.0.iter().find(|t| t.signal == signal && t.grace.is_none());
         hard.map_or(0, |threshold| threshold.amount.of(capacity))
     }
+
+    /// Returns the higher of the hard and the soft threshold, below which the node reports pressure.
+    pub fn highest_threshold(&self, signal: Signal, capacity: u64) -> u64 {
+        self.0.iter().filter(|t| t.signal == signal).map(|t| t.amount.of(capacity)).max().unwrap_or(0)
+    }
 }
 
 /// Parses one threshold. As upstream, 0% and 100% disable it.

@@ -16,6 +16,9 @@ const BYTES: usize = 0;
 const INODES: usize = 1;
 /// The safety margin above the eviction threshold is a sixteenth of the file system's capacity, but at most this.
 const MAX_MARGIN: BytesAndInodes = [256 << 20, 16 << 10];
+/// The signals of nodefs and imagefs, for bytes and for inodes.
+const SIGNALS: [[Signal; 2]; 2] =
+    [[Signal::NodefsAvailable, Signal::ImagefsAvailable], [Signal::NodefsInodesFree, Signal::ImagefsInodesFree]];
 
 /// The state of a file system's bytes or inodes.
 #[derive(Debug, Clone, Copy)]
@@ -26,6 +29,10 @@ struct ResourceState {
 }
 
 impl ResourceState {
+    fn new(kind: usize, level: SignalLevel, threshold: u64) -> Self {
+        Self { level, threshold, margin: (level.capacity / 16).min(MAX_MARGIN[kind]) }
+    }
+
     /// The file system is low on space if less than this is available. The pods of growing volumes are then evicted.
     fn low_watermark(self) -> u64 {
         self.threshold + self.margin / 2
@@ -73,12 +80,10 @@ impl Measurement {
 
 impl Filesystem {
     pub fn new(levels: [SignalLevel; 2], thresholds: &Thresholds) -> Self {
-        use Signal::{ImagefsAvailable, ImagefsInodesFree, NodefsAvailable, NodefsInodesFree};
-        let signals = [[NodefsAvailable, ImagefsAvailable], [NodefsInodesFree, ImagefsInodesFree]];
         Self([BYTES, INODES].map(|kind| {
             let level = levels[kind];
-            let [node, images] = signals[kind].map(|signal| thresholds.hard_threshold(signal, level.capacity));
-            ResourceState { level, threshold: node.max(images), margin: (level.capacity / 16).min(MAX_MARGIN[kind]) }
+            let [node, images] = SIGNALS[kind].map(|signal| thresholds.hard_threshold(signal, level.capacity));
+            ResourceState::new(kind, level, node.max(images))
         }))
     }
 
@@ -256,6 +261,37 @@ impl Filesystem {
     }
 }
 
+/// Which of the node's own data shares a file system with volumes.
+#[derive(Debug, Clone, Copy)]
+pub struct DiskRoles {
+    pub is_nodefs: bool,
+    pub is_imagefs: bool,
+}
+
+/// Returns the free space below which deleted volumes are purged from a file system of this capacity. It is above every
+/// level at which the kubelet evicts pods, reports pressure, removes images or refuses to mount a volume.
+pub fn purge_watermarks(
+    capacity: BytesAndInodes,
+    roles: DiskRoles,
+    thresholds: &Thresholds,
+    image_gc_percent: u8,
+) -> BytesAndInodes {
+    [BYTES, INODES].map(|kind| {
+        let capacity = capacity[kind];
+        let [node, images] = SIGNALS[kind].map(|signal| thresholds.highest_threshold(signal, capacity));
+        let collects_images = kind == BYTES && roles.is_imagefs && image_gc_percent < 100;
+        let levels = [
+            roles.is_nodefs.then_some(node),
+            // `Filesystem` applies both signals to nodefs.
+            (roles.is_nodefs || roles.is_imagefs).then_some(images),
+            collects_images.then(|| capacity - capacity / 100 * u64::from(image_gc_percent)),
+        ];
+        let threshold = levels.into_iter().flatten().max().unwrap_or(0);
+        // A file system without a fixed number of inodes reports none.
+        ResourceState::new(kind, SignalLevel { available: 0, capacity }, threshold).high_watermark().min(capacity)
+    })
+}
+
 /// Formats bytes or inodes for a message. Bytes are rounded up to whole MiB, which are easier to read.
 fn format_amount(kind: usize, amount: u64) -> String {
     match kind {
@@ -305,6 +341,22 @@ mod tests {
     /// Requests more than the disk has. At its baseline, the disk had 400Mi available.
     fn oversized(baseline_mi: u64, used_mi: u64) -> Measurement {
         Measurement { requested: 100 << 30, baseline_free: [400 * MI, 90_000], ..volume(baseline_mi, used_mi) }
+    }
+
+    #[test]
+    fn deleted_volumes_are_purged_before_anything_else_reacts() {
+        let soft = [("nodefs.available".to_owned(), "25%".to_owned())].into();
+        let soft_grace = [("nodefs.available".to_owned(), std::time::Duration::ZERO)].into();
+        let config = Config { hard: Some(&defaults()), soft: Some(&soft), soft_grace, ..Config::default() };
+        let thresholds = Thresholds::parse(&config).expect("valid");
+        for (is_nodefs, is_imagefs, image_gc_percent, expected_mi) in
+            [(false, false, 50, 250), (true, false, 50, 650), (false, true, 100, 490), (true, true, 50, 1050)]
+        {
+            let roles = DiskRoles { is_nodefs, is_imagefs };
+            let found = purge_watermarks([1600 * MI, 0], roles, &thresholds, image_gc_percent);
+            assert_eq!(found, [expected_mi * MI, 0], "{roles:?}");
+        }
+        assert!(disk(490, 90_000).has_recovered());
     }
 
     #[test]

@@ -71,7 +71,10 @@ pub fn a_stateful_set_keeps_its_data(c: &Cluster) -> anyhow::Result<()> {
         ensure!(!data.exists(), "{} is still there", data.display());
         Ok(())
     })
-    .context("the data of a volume that is no more")
+    .context("the data of a volume that is no more")?;
+    let kept = c.dir().join("volumes/.deleted").join(&volume).join("data/x");
+    ensure!(kept.exists(), "{} was not kept", kept.display());
+    Ok(())
 }
 
 /// The second node may have a runtime that mounts images itself.

@@ -30,7 +30,8 @@ pub fn prepare_target(kubelets: &Kubelets, job: &Job<'_>) -> anyhow::Result<()> 
 /// Returns the size of the source's data, if the target has room for it.
 fn measure_source(kubelets: &Kubelets, job: &Job<'_>) -> anyhow::Result<u64> {
     let source: VolumeSpace = kubelets.call(job.source_node(), job.source_name(), "prepare")?;
-    let target: VolumeSpace = kubelets.call(&job.state.node, &job.state.target, "prepare")?;
+    let prepare = format!("prepare?bytes={}&files={}", source.used_bytes, source.files);
+    let target: VolumeSpace = kubelets.call(&job.state.node, &job.state.target, &prepare)?;
     let room = target.used_bytes.saturating_add(target.free_bytes);
     let is_limited = job.target.as_ref().is_some_and(local_volumes::limited::is_size_limited);
     let advice = if is_limited { "; pass a larger --size" } else { "" };

@@ -94,7 +94,7 @@ enum Command {
     Recover(recover::Recover),
     /// Move Leases to a separate store for --etcd-servers-overrides, or back to the main store
     MoveLeases(Box<crate::lease_move::MoveLeases>),
-    /// List this host's built-in volumes, adopt or remove orphaned ones, and move PVCs to another node or class
+    /// List this host's built-in volumes, adopt or erase orphaned and deleted ones, and move PVCs to another node or class
     #[command(mut_arg("output", |arg| arg.global(true)))]
     Volumes {
         #[command(flatten)]

@@ -9,7 +9,9 @@ use local_volumes::format_bytes;
 use local_volumes::limited::FreeCapacity;
 use nix::sys::statfs::{self, EXT4_SUPER_MAGIC, OVERLAYFS_SUPER_MAGIC, TMPFS_MAGIC, XFS_SUPER_MAGIC};
 use podsync::eviction::{Signal, Thresholds};
+use podsync::volume_pressure::BytesAndInodes;
 
+use super::deleted;
 use crate::disk::Disk;
 use crate::mounts::path_error;
 use crate::volume::Result;
@@ -30,30 +32,53 @@ impl Limits {
         Self { root: settings.root_dir.clone(), eviction: settings.eviction.clone() }
     }
 
-    /// Returns the bytes that `dir` can grow by. This leaves 1% of its file system free and, if that is the kubelet's,
-    /// the hard eviction threshold too.
-    pub fn free_bytes(&self, dir: &Path) -> Result<u64> {
+    /// Returns the disk of `dir`, its device, and the bytes that must stay free on it: 1% and, if the disk is the
+    /// kubelet's, the hard eviction threshold too.
+    fn measure(&self, dir: &Path) -> Result<(Disk, u64, u64)> {
         let dir = nearest_existing_dir(dir);
         let disk = Disk::at(dir).ok_or_else(|| format!("{} is not a directory", dir.display()))?;
-        let device = |path: &Path| path.metadata().map(|found| found.dev()).ok();
+        let device = dir.metadata().map_err(path_error(dir))?.dev();
         let signals = [Signal::NodefsAvailable, Signal::ImagefsAvailable].into_iter();
         let threshold = signals.map(|signal| self.eviction.hard_threshold(signal, disk.capacity_bytes)).max();
-        let threshold = threshold.filter(|_| device(dir) == device(&self.root)).unwrap_or(0);
-        Ok(disk.available_bytes.saturating_sub(threshold.saturating_add(disk.capacity_bytes / 100)))
+        let threshold = threshold.filter(|_| self.root.metadata().is_ok_and(|root| root.dev() == device)).unwrap_or(0);
+        Ok((disk, device, threshold.saturating_add(disk.capacity_bytes / 100)))
+    }
+
+    /// Returns the bytes and inodes that `dir` can grow by. Those of deleted volumes count as free.
+    pub fn free_space(&self, dir: &Path) -> Result<BytesAndInodes> {
+        let (disk, device, reserved) = self.measure(dir)?;
+        let [bytes, inodes] = deleted::reclaimable(device);
+        Ok([(disk.available_bytes + bytes).saturating_sub(reserved), disk.inodes_free + inodes])
+    }
+
+    /// Purges deleted volumes so that `dir` can grow by these bytes and inodes. Purges none if that would not be enough.
+    pub fn make_room(&self, dir: &Path, [bytes, inodes]: BytesAndInodes) -> Result<()> {
+        let ((disk, device, reserved), free) = (self.measure(dir)?, self.free_space(dir)?);
+        // A file system without a fixed number of inodes reports none.
+        let inodes = if disk.inodes == 0 { 0 } else { inodes };
+        if bytes <= free[0] && inodes <= free[1] {
+            let bytes = if bytes == 0 { 0 } else { bytes + reserved };
+            let shortage =
+                |now: Disk| [bytes.saturating_sub(now.available_bytes), inodes.saturating_sub(now.inodes_free)];
+            deleted::make_room(device, || Disk::at(nearest_existing_dir(dir)).map_or([0, 0], shortage));
+        }
+        Ok(())
     }
 
     pub fn free_capacity(&self, dir: &Path) -> FreeCapacity {
         check_file_system(dir)
-            .and_then(|()| self.free_bytes(dir))
-            .map_or_else(FreeCapacity::Problem, FreeCapacity::Bytes)
+            .and_then(|()| self.free_space(dir))
+            .map_or_else(FreeCapacity::Problem, |[bytes, _]| FreeCapacity::Bytes(bytes))
     }
 
-    /// Fails unless the image files in `dir` can grow by `bytes`.
-    pub fn check_free_space(&self, dir: &Path, bytes: u64) -> Result<()> {
+    /// Makes room for the image files in `dir` to grow by `bytes`, or fails.
+    pub fn ensure_free_space(&self, dir: &Path, bytes: u64) -> Result<()> {
         missing_requirement()
             .map_or_else(|| check_file_system(dir), Err)
             .map_err(|why| format!("cannot enforce volume sizes: {why}"))?;
-        let free = self.free_bytes(dir)?;
+        deleted::scan(dir);
+        self.make_room(dir, [bytes, 0])?;
+        let [free, _] = self.free_space(dir)?;
         if free < bytes {
             let [bytes, free] = [bytes, free].map(format_bytes);
             return Err(format!("the volume needs {bytes} more, but {} has room for only {free}", dir.display()));

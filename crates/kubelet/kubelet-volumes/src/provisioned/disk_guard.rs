@@ -16,6 +16,7 @@ use nix::fcntl::{FallocateFlags, fallocate};
 use podsync::eviction::{SignalLevel, Thresholds};
 use podsync::volume_pressure::{BytesAndInodes, Filesystem, is_evictable_writer};
 
+use super::deleted;
 use crate::directory::run_with_timeout;
 use crate::disk::{self, Disk};
 use crate::usage_cache;
@@ -28,7 +29,8 @@ const RESERVES_DIR: &str = "volume-reserve";
 /// The block count of a file is not exact, so smaller differences are ignored.
 const RESERVE_SLACK: u64 = 64 << 10;
 
-/// Measures the file system of a directory, and returns it with its device number.
+/// Measures the file system of a directory, and returns it with its device number. The space of deleted volumes counts as
+/// free.
 pub async fn filesystem(settings: &Settings, locks: &KeyedMutex, dir: &Path) -> Option<(u64, Filesystem)> {
     let (path, root) = (dir.to_owned(), settings.root_dir.clone());
     let device = |path: &Path| path.metadata().ok().map(|found| found.dev());
@@ -36,8 +38,9 @@ pub async fn filesystem(settings: &Settings, locks: &KeyedMutex, dir: &Path) -> 
     let ((device, disk), nodefs) = run_with_timeout(locks, dir, measure).await.ok()??;
     // A file system other than the kubelet's causes no evictions, so volumes may use nearly all of it.
     let thresholds = if device == nodefs { &settings.eviction } else { &Thresholds::default() };
-    let bytes = SignalLevel { available: disk.available_bytes, capacity: disk.capacity_bytes };
-    let inodes = SignalLevel { available: disk.inodes_free, capacity: disk.inodes };
+    let [deleted_bytes, deleted_inodes] = deleted::reclaimable(device);
+    let bytes = SignalLevel { available: disk.available_bytes + deleted_bytes, capacity: disk.capacity_bytes };
+    let inodes = SignalLevel { available: disk.inodes_free + deleted_inodes, capacity: disk.inodes };
     Some((device, Filesystem::new([bytes, inodes], thresholds)))
 }
 

@@ -71,7 +71,7 @@ fn allocate(limits: &Limits, file: &File, path: &Path, bytes: u64) -> Result<()>
     if bytes <= old {
         return Ok(());
     }
-    limits.check_free_space(path.parent().unwrap_or(path), bytes - old)?;
+    limits.ensure_free_space(path.parent().unwrap_or(path), bytes - old)?;
     preallocate(file, path, bytes).inspect_err(|_| drop(file.set_len(old)))
 }
 

@@ -8,6 +8,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use client::recorder::{Type, reference};
+use jiff::SignedDuration;
 use k8s_openapi::api::core::v1::{Node, PersistentVolume};
 use kube::api::{Api, Patch, PatchParams};
 use kubelet_common::blocking;
@@ -15,6 +16,7 @@ use kubelet_common::events::Events;
 use kubelet_common::metrics;
 use kubelet_common::node_cache::NodeCache;
 use kubelet_config::settings::Settings;
+use local_volumes::deleted::{DEFAULT_RETENTION, RETENTION_ANNOTATION};
 use local_volumes::limited::{CAPACITY_ANNOTATION, FreeCapacity, Report};
 use local_volumes::moves::SUPERSEDED;
 use local_volumes::{DEFAULT_PARENT, Decision, HELD, Record, decide, owns_legacy_directory};
@@ -25,7 +27,7 @@ use tokio::time::{Instant, sleep, timeout};
 use super::capacity::{self, Limits};
 use super::receivers::ReceiverGuard;
 use super::records::{LOCKS, RECORDS_CHANGED, Records, restrict_access};
-use super::{image_file, work_dir};
+use super::{deleted, image_file, work_dir};
 use crate::directory::run_with_timeout;
 use crate::layout;
 use crate::volume::Result;
@@ -45,8 +47,6 @@ const STARTUP_ATTEMPTS: usize = 5;
 const CAPACITY_INTERVAL: Duration = Duration::from_secs(15);
 /// A Node annotation in which an administrator names further directories of size-limited volumes, separated by commas.
 const DIRECTORIES_ANNOTATION: &str = "local.coxswain.io/directories";
-/// In a node of a local cluster, a link to the directory that the built-in classes name.
-const LOCAL_CLUSTER_PARENT: &str = "/run/coxswain-volumes";
 const MAX_DIRECTORIES: usize = 32;
 
 pub static POD_REMOVED: Notify = Notify::const_new();
@@ -55,6 +55,7 @@ pub struct Reclaimer<'a> {
     pub settings: &'a Settings,
     pub client: &'a kube::Client,
     pub events: &'a Events,
+    pub node: &'a NodeCache,
 }
 
 impl Reclaimer<'_> {
@@ -63,8 +64,8 @@ impl Reclaimer<'_> {
     }
 
     /// Runs until it is dropped.
-    pub async fn run(&self, node: &NodeCache) {
-        node.wait_for(|_| true).await;
+    pub async fn run(&self) {
+        self.node.wait_for(|_| true).await;
         // Loading is retried, because a volume list that lacks the migrated records would let their PVs be deleted too
         // early.
         for _ in 0..STARTUP_ATTEMPTS {
@@ -72,7 +73,7 @@ impl Reclaimer<'_> {
             tracing::warn!(error, "failed to load the records of local volumes");
             sleep(POLL_INTERVALS[0]).await;
         }
-        futures::future::join(self.sync_node_annotations(node), self.poll_volumes()).await;
+        futures::future::join(self.sync_node_annotations(self.node), self.poll_volumes()).await;
     }
 
     async fn recover_records(&self) -> Result<()> {
@@ -113,14 +114,15 @@ impl Reclaimer<'_> {
         let (records, mut report) = (self.records().all(), Report::default());
         let named = node.and_then(|node| node.metadata.annotations.as_ref()?.get(DIRECTORIES_ANNOTATION));
         let named = named.into_iter().flat_map(|list| list.split(',')).map(|dir| dir.trim().trim_end_matches('/'));
-        let default = std::fs::read_link(LOCAL_CLUSTER_PARENT).into_iter().chain([DEFAULT_PARENT.into()]);
-        let recorded = records.iter().filter_map(|record| record.path.parent().map(PathBuf::from));
-        let all = default.chain(recorded).chain(named.map(PathBuf::from)).filter(|dir| dir.is_absolute());
-        for dir in BTreeSet::from_iter(all).into_iter().take(MAX_DIRECTORIES) {
+        let mut all = self.records().volume_directories();
+        all.extend(named.map(PathBuf::from).filter(|dir| dir.is_absolute()));
+        for dir in all.into_iter().take(MAX_DIRECTORIES) {
             let images = records.iter().filter(|record| record.is_limited && record.path.parent() == Some(&dir));
             let (images, limits) = (Vec::from_iter(images.map(|it| it.path.clone())), Limits::of(self.settings));
             let own = dir.clone();
             let measure = move || {
+                // A command or another node of a local cluster may have deleted or purged a volume.
+                deleted::scan(&own);
                 for error in
                     images.iter().filter(|it| it.is_file()).filter_map(|it| image_file::try_fill_holes(it).err())
                 {
@@ -227,7 +229,7 @@ impl Reclaimer<'_> {
     /// Deletes a volume if its PV's state and reclaim policy require that. Returns whether the directory is orphaned.
     async fn reclaim_volume(&self, name: &str) -> Result<bool> {
         let _lock = LOCKS.lock(name).await;
-        let (record, volume) = self.fetch_record_and_pv(name).await?;
+        let (mut record, volume) = self.fetch_record_and_pv(name).await?;
         let (decision, path) = (decide(&record, volume.as_ref()), record.path.clone());
         if decision == Decision::Keep || layout::paths_in_use(&self.settings.pods_dir()).contains(&path) {
             return Ok(false);
@@ -240,12 +242,21 @@ impl Reclaimer<'_> {
         let _receiver = ReceiverGuard::preempt(name).await;
         let (records, place) =
             (self.records(), format!("{} on node {}", record.path.display(), self.settings.node_name));
-        let reclaim = move || match decision == Decision::Delete && records.delete(&record)? {
+        let retention =
+            if decision == Decision::Delete && !record.is_partial() { self.retention() } else { Duration::ZERO };
+        // The record has the capacity from before any expansion.
+        record.capacity = volume.as_ref().and_then(|it| Record::of(it, "")).map_or(record.capacity, |it| it.capacity);
+        let reclaim = move || match decision == Decision::Delete && records.delete(&record, retention)? {
             true => Ok(true),
             false => records.clear_pv_uid(record).map(|()| false),
         };
         let (kind, reason, message) = match blocking::spawn(reclaim).await.map_err(|e| e.to_string())? {
-            Ok(true) => (Type::Normal, "VolumeDeleted", format!("Deleted {place}")),
+            Ok(true) if retention.is_zero() => (Type::Normal, "VolumeDeleted", format!("Deleted {place}")),
+            Ok(true) => {
+                let time = SignedDuration::try_from(retention).unwrap_or(SignedDuration::MAX);
+                let note = format!("`volumes adopt` can bring it back for {time:#}, unless its disk needs the room");
+                (Type::Normal, "VolumeDeleted", format!("Deleted {place}; {note}"))
+            }
             Ok(false) => {
                 let why = if exists { "it was moved, or last used through another PV or PVC" } else { "it is missing" };
                 (Type::Warning, "VolumeOrphaned", format!("Did not delete {place}, because {why}"))
@@ -255,6 +266,18 @@ impl Reclaimer<'_> {
         self.events.record_for_object(&object, kind, reason, &message);
         RECORDS_CHANGED.notify_one();
         Ok(false)
+    }
+
+    /// Returns for how long this node keeps a volume that it deletes now.
+    fn retention(&self) -> Duration {
+        let node = self.node.get();
+        let given = node.as_ref().and_then(|node| node.metadata.annotations.as_ref()?.get(RETENTION_ANNOTATION));
+        given.map_or(Ok(DEFAULT_RETENTION), |text| gosyntax::duration::parse(text)).unwrap_or_else(|error| {
+            let message =
+                format!("{RETENTION_ANNOTATION} must be a duration such as 72h or 0, so 24h applies: {error}");
+            self.events.record_for_node(&self.settings.node_name, Type::Warning, "InvalidAnnotation", &message);
+            DEFAULT_RETENTION
+        })
     }
 
     fn report_orphan(&self, record: &Record) {

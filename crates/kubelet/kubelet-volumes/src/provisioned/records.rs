@@ -1,23 +1,29 @@
 //! Creates and deletes volumes together with their records. Callers of [`Records`] hold the volume's lock.
 
+use std::collections::BTreeSet;
 use std::fs::File;
-use std::io::{self, Write as _};
+use std::io::{self, ErrorKind, Write as _};
 use std::os::unix::fs::{DirBuilderExt as _, MetadataExt as _};
 use std::path::{Path, PathBuf};
 use std::sync::LazyLock;
+use std::time::Duration;
 
 use k8s_openapi::api::core::v1::PersistentVolume;
 use kubelet_common::interrupt::interruptible;
 use kubelet_common::keyed_mutex::KeyedMutex;
 use kubelet_config::settings::Settings;
-use local_volumes::{CREATED, LEGACY_RECORDS, RECORD_COPIES_DIR, RECORDS, Record};
+use local_volumes::deleted_dir::{self, DELETED_DIR, Folder, State};
+use local_volumes::{CREATED, DEFAULT_PARENT, LEGACY_RECORDS, RECORD_COPIES_DIR, RECORDS, Record};
 use tokio::sync::Notify;
 
 use super::capacity::Limits;
-use super::image_file;
+use super::{deleted, image_file};
 use crate::directory::{create_private_dir, make_writable, run_with_timeout};
 use crate::mounts::{mounts_below, path_error, remove_tree};
 use crate::volume::Result;
+
+/// In a node of a local cluster, a link to the directory that the built-in classes name.
+const LOCAL_CLUSTER_PARENT: &str = "/run/coxswain-volumes";
 
 /// Locks that are keyed by PV name while a record is read and acted on, and by path during IO that may hang.
 pub static LOCKS: LazyLock<KeyedMutex> = LazyLock::new(KeyedMutex::default);
@@ -38,6 +44,13 @@ impl Records {
 
     pub fn all(&self) -> Vec<Record> {
         dir_entries(&self.0.join(RECORDS)).filter_map(|file| read(&file)).collect()
+    }
+
+    /// Returns the default directory for volumes, and each in which this node has one or has kept a deleted one.
+    pub fn volume_directories(&self) -> BTreeSet<PathBuf> {
+        let default = std::fs::read_link(LOCAL_CLUSTER_PARENT).into_iter().chain([DEFAULT_PARENT.into()]);
+        let recorded = self.all().into_iter().filter_map(|record| record.path.parent().map(PathBuf::from));
+        default.chain(recorded).chain(deleted_dir::parents(&self.0)).filter(|dir| dir.is_absolute()).collect()
     }
 
     /// Whether this node has had a volume of the directory's name, even if the record is damaged or not migrated yet.
@@ -91,9 +104,10 @@ impl Records {
         self.save(record)
     }
 
-    /// Deletes a directory and then its records, which stay as tombstones if the data was moved. Returns false, and changes
-    /// nothing, if the disk is not mounted or the directory has since been used through another PV.
-    pub fn delete(&self, record: &Record) -> Result<bool> {
+    /// Deletes a directory and then its records, which stay as tombstones if the data was moved. It can be brought back
+    /// for the time of `retention`. Returns false, and changes nothing, if the disk is not mounted or the directory has
+    /// since been used through another PV.
+    pub fn delete(&self, record: &Record, retention: Duration) -> Result<bool> {
         let (path, copy) = (&record.path, Record::copy_path(&record.path));
         let is_ours = match read(&copy) {
             Some(copy) => (&copy.uid, &copy.claim_uid) == (&record.uid, &record.claim_uid),
@@ -109,7 +123,7 @@ impl Records {
             pv = record.name(), uid = record.uid, pvc = record.claim, path = %path.display(),
             "deleting volume directory: its PersistentVolume is Released with reclaim policy Delete"
         );
-        remove_tree(path).map_err(path_error(path))?;
+        self.keep_or_erase(record, retention).map_err(path_error(path))?;
         if record.moved_to.is_some() {
             let mut tombstone = record.clone();
             tombstone.uid.clear();
@@ -118,6 +132,46 @@ impl Records {
         }
         let _ = std::fs::remove_file(copy);
         std::fs::remove_file(self.file(record.name())).map(|()| true).map_err(path_error(path))
+    }
+
+    /// Can be repeated after a crash.
+    fn keep_or_erase(&self, record: &Record, retention: Duration) -> io::Result<()> {
+        let (path, temp) = (&record.path, temp_path_of(&record.path));
+        if !retention.is_zero() && path.try_exists()? {
+            let is_full = |error: &io::Error| matches!(error.kind(), ErrorKind::StorageFull | ErrorKind::QuotaExceeded);
+            let (device, kept) = (path.symlink_metadata()?.dev(), deleted::keep(&self.0, record, retention));
+            if !kept.as_ref().is_err_and(is_full) {
+                return kept;
+            } else if deleted::reclaimable(device) != [0, 0] {
+                // Purging the oldest volume makes room for the next attempt.
+                deleted::make_room(device, || [0, 1]);
+                return kept;
+            }
+            tracing::warn!(pv = record.name(), "disk is full; the deleted volume cannot be kept");
+        }
+        // The rename keeps a later attempt from keeping a volume of which this one has erased a part.
+        let _ = std::fs::rename(path, &temp);
+        remove_tree(&temp).and_then(|()| remove_tree(path))
+    }
+
+    /// Brings back the deleted volume that had the path of `live`, unless it is a stale copy. Returns whether it did.
+    pub fn undelete(&self, live: &Record) -> Result<bool> {
+        let parent = live.path.parent().unwrap_or(&live.path);
+        if live.path.exists() || !parent.join(DELETED_DIR).join(live.name()).exists() {
+            return Ok(false);
+        }
+        let folder = Folder::lock(parent).map_err(path_error(parent))?;
+        let entry = folder.get(live.name()).filter(|it| it.state == State::Kept && it.record.moved_to.is_none());
+        let Some(entry) = entry else { return Ok(false) };
+        let save = |record: &Record| {
+            let record = Record { node: live.node.clone(), ..record.clone() };
+            let files = [Record::copy_path(&record.path), self.file(record.name())];
+            files.iter().try_for_each(|file| write(file, &record)).map_err(io::Error::other)
+        };
+        folder.undelete(&entry, save).map_err(path_error(&entry.dir))?;
+        tracing::info!(pv = live.name(), pvc = entry.record.claim, "brought back deleted volume");
+        deleted::scan(parent);
+        Ok(true)
     }
 
     /// Clears the record's PV UID, so that no PV can cause the deletion until a pod mounts the directory again.
@@ -168,9 +222,15 @@ pub async fn prepare_volume(
     let (records, limits, path) = (Records(settings.root_dir.clone()), Limits::of(settings), record.path.clone());
     let _lock = interruptible(LOCKS.lock(record.name())).await?;
     let volume = Box::new(volume.clone());
-    let prepare = move || match records.merge_with_stored(record, &volume)? {
-        stale if stale.moved_to.is_some() => records.save(&stale),
-        record => records.prepare(&record, has_existed, fs_group, &limits),
+    let prepare = move || {
+        // The PV of a deleted volume exists again if it, or the whole cluster, was restored from a backup.
+        if record.moved_to.is_none() {
+            records.undelete(&record)?;
+        }
+        match records.merge_with_stored(record, &volume)? {
+            stale if stale.moved_to.is_some() => records.save(&stale),
+            record => records.prepare(&record, has_existed, fs_group, &limits),
+        }
     };
     let prepared = run_with_timeout(&LOCKS, &path, prepare).await;
     RECORDS_CHANGED.notify_one();
@@ -182,7 +242,8 @@ pub fn restrict_access(parent: &Path) {
     let Some(mode) = parent.metadata().ok().map(|found| found.mode()).filter(|mode| mode & 0o007 != 0) else { return };
     let is_ours = |entry: PathBuf| {
         let name = entry.file_name().unwrap_or_default().to_string_lossy();
-        name.trim_start_matches('.').starts_with("pvc-") || name == RECORD_COPIES_DIR || name == "lost+found"
+        name.trim_start_matches('.').starts_with("pvc-")
+            || [RECORD_COPIES_DIR, DELETED_DIR, "lost+found"].contains(&&*name)
     };
     // Closing a shared directory such as /tmp or /srv would break other programs.
     let is_dedicated = parent.ends_with("coxswain-volumes") || (mode & 0o1000 == 0 && dir_entries(parent).all(is_ours));

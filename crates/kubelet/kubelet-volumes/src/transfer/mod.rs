@@ -14,6 +14,7 @@ use kubelet_config::settings::Settings;
 use local_volumes::Record;
 use local_volumes::moves::{self, Move, Phase, VolumeSpace};
 use nix::mount::MsFlags;
+use podsync::volume_pressure::BytesAndInodes;
 
 pub use self::rsync::{Copy, Pass};
 use crate::disk::{self, Disk};
@@ -108,8 +109,9 @@ impl<'a> Volume<'a> {
         records::prepare_volume(self.settings, &self.object, false, None).await
     }
 
-    /// Like [`Self::save_record`], and also checks that the node can copy, and measures the volume.
-    pub async fn prepare_move(&self) -> Result<VolumeSpace> {
+    /// Like [`Self::save_record`], and also checks that the node can copy, and measures the volume. Deleted volumes are
+    /// purged if a directory needs their space in order to hold the `incoming` bytes and files.
+    pub async fn prepare_move(&self, incoming: BytesAndInodes) -> Result<VolumeSpace> {
         if !capacity::is_installed("rsync") {
             return Err("rsync is missing; install the package rsync".to_owned());
         }
@@ -119,12 +121,16 @@ impl<'a> Volume<'a> {
             let (mut space, used, disk) =
                 (VolumeSpace::default(), disk::walk_usage(&view.data_dir()), Disk::at(&view.data_dir()));
             (space.used_bytes, space.files) = (used.bytes, used.inodes);
-            space.max_files =
-                disk.as_ref().filter(|disk| disk.inodes > 0).map_or(0, |disk| used.inodes + disk.inodes_free);
-            space.free_bytes = match record.is_limited {
-                true => disk.map_or(0, |disk| disk.available_bytes),
-                false => limits.free_bytes(&record.path)?,
+            let free = match record.is_limited {
+                true => disk.map_or([0, 0], |disk| [disk.available_bytes, disk.inodes_free]),
+                false => {
+                    let more = [incoming[0].saturating_sub(used.bytes), incoming[1].saturating_sub(used.inodes)];
+                    limits.make_room(&record.path, more)?;
+                    limits.free_space(&record.path)?
+                }
             };
+            space.free_bytes = free[0];
+            space.max_files = if disk.is_some_and(|disk| disk.inodes > 0) { used.inodes + free[1] } else { 0 };
             Ok(space)
         };
         self.with_private_mount(false, measure).await
