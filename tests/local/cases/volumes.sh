@@ -30,12 +30,12 @@ kind: PersistentVolumeClaim
 metadata: {name: limited}
 spec: {storageClassName: local-limited, accessModes: [ReadWriteOnce], resources: {requests: {storage: 1Mi}}}
 END
-names=(newer retained deleted exported vanished limited purged reloaded brief)
+names=(newer retained deleted exported vanished limited purged reloaded remounted brief)
 for name in "${names[@]}"; do claim "$name" && use "$name"; done
 kubectl wait pods --all --for=condition=Ready --timeout=120s
 for name in "${names[@]}"; do kubectl exec "$name" -- sh -c "echo rows of $name >/v/table"; done
 newer="$(pv newer)" retained="$(pv retained)" deleted="$(pv deleted)" exported="$(pv exported)" vanished="$(pv vanished)"
-limited="$(pv limited)" purged="$(pv purged)" reloaded="$(pv reloaded)" brief="$(pv brief)"
+limited="$(pv limited)" purged="$(pv purged)" reloaded="$(pv reloaded)" remounted="$(pv remounted)" brief="$(pv brief)"
 
 # Backup agents need a local PV, at exactly one path that is named after it.
 prints "$newer" kubectl get pv "$newer" -o 'jsonpath={.spec.local.path}'
@@ -46,17 +46,18 @@ refuses 'not orphaned' coxswain volumes remove --force "$newer"
 
 kubectl wait pv --all '--for=jsonpath={.metadata.annotations.local\.coxswain\.io/created}=true' --timeout=60s
 kubectl get pv "$exported" -o json >pv.json && kubectl get pvc exported -o json >pvc.json
-kubectl get "pv/$reloaded" pvc/reloaded -o json >reloaded.json
-kubectl delete pod retained deleted exported vanished limited purged reloaded brief
+kubectl get "pv/$reloaded" pvc/reloaded "pv/$remounted" pvc/remounted -o json >reloaded.json
+kubectl delete pod retained deleted exported vanished limited purged reloaded remounted brief
 mv "$cluster/volumes/$vanished" unmounted && use vanished
 policy "$retained" Retain && policy "$exported" Retain
-kubectl delete pvc retained deleted exported limited purged reloaded
+kubectl delete pvc retained deleted exported limited purged reloaded remounted
 kubectl delete pv "$retained" "$deleted" "$exported" --timeout=90s
-kubectl wait --for=delete "pv/$limited" "pv/$purged" "pv/$reloaded" --timeout=90s
+kubectl wait --for=delete "pv/$limited" "pv/$purged" "pv/$reloaded" "pv/$remounted" --timeout=90s
 [[ ! -e $cluster/volumes/$deleted && ! -e $cluster/volumes/$limited ]]
 prints 'deleting volume directory' coxswain logs node-1.kubelet
 listed "$deleted" 'Deleted +default/deleted +node-1 .* (24h|23h..m)$'
-prints 'kubelet_deleted_local_volumes 4' kubectl get --raw /api/v1/nodes/node-1/proxy/metrics
+eventually prints 'kubelet_deleted_local_volumes 5' kubectl get --raw /api/v1/nodes/node-1/proxy/metrics
+refuses --all coxswain volumes purge --force
 refuses 'nothing was purged' coxswain volumes purge "$purged"
 refuses 'no deleted volume' coxswain volumes purge --force "$newer"
 coxswain volumes purge --force "$purged"
@@ -70,7 +71,9 @@ for _ in first again; do
     kubectl create --raw "$route/$reloaded/undelete" -f /dev/null
 done
 refuses '' kubectl create --raw "$route/$purged/undelete" -f /dev/null
-kubectl create -f reloaded.json && use reloaded
+# A volume also returns when a pod mounts its restored PV.
+kubectl create -f reloaded.json
+use reloaded && use remounted
 kubectl annotate node node-1 local.coxswain.io/keep-deleted=1s
 
 # A PV with the policy Delete is restored before its PVC.
@@ -87,6 +90,7 @@ has_rows vanished
 eventually prints "$retained" events VolumeOrphaned
 [[ -s $cluster/volumes/$retained/table ]]
 has_rows reloaded
+has_rows remounted
 refuses '' grep -F default/reloaded <(kubectl get --raw "$route")
 kubectl delete pvc brief && kubectl wait --for=delete "pv/$brief" --timeout=90s
 

@@ -3,7 +3,7 @@
 use std::path::Path;
 
 use anyhow::{Context as _, ensure};
-use clap::{Args, Subcommand};
+use clap::{ArgGroup, Args, Subcommand};
 use host_setup::{system, table};
 use jiff::SignedDuration;
 use local_volumes::deleted_dir::{self, State};
@@ -43,9 +43,9 @@ enum Command {
         force: bool,
     },
     /// Erase the data of deleted volumes on this host now, so that they cannot be brought back
+    #[command(group(ArgGroup::new("which").required(true).args(["volume", "all"])))]
     Purge {
         /// Volume name, as `volumes list` shows it
-        #[arg(required_unless_present = "all", conflicts_with = "all")]
         volume: Option<String>,
         /// Purge all deleted volumes on this host
         #[arg(long)]

@@ -49,7 +49,9 @@ pub fn scan(parent: &Path) {
     let was_known = all.extract_if(.., |_, directory| directory.path == parent).count() > 0;
     if let Some(found) = found {
         all.insert((found.dev(), found.ino()), Directory { path: parent.to_owned(), reclaimable, kept });
-        (!was_known).then(|| CHANGED.notify_one());
+        if !was_known {
+            CHANGED.notify_one();
+        }
     }
     let kept = || all.values().flat_map(|directory| &directory.kept);
     metrics::set_deleted_local_volumes(kept().count(), kept().map(|it| it.bytes).sum());
@@ -145,7 +147,9 @@ fn purge(folder: &Folder, entry: &Entry, reason: &str) -> io::Result<()> {
     match &purged {
         Ok(()) => {
             FAILED.lock().remove(&entry.dir);
-            (entry.state == State::Kept).then(|| tracing::info!(pv, pvc, reason, "purged deleted volume"));
+            if entry.state == State::Kept {
+                tracing::info!(pv, pvc, reason, "purged deleted volume");
+            }
         }
         Err(error) if FAILED.lock().insert(entry.dir.clone()) => {
             tracing::warn!(%error, pv, pvc, "failed to purge deleted volume");

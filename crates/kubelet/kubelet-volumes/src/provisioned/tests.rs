@@ -211,3 +211,26 @@ fn as_root_a_new_volume_purges_only_what_it_needs_and_only_on_its_disk() {
     assert_eq!(deleted_in(&disk), ["pvc-1", "pvc-2"].map(|name| (name.to_owned(), State::Kept)));
     assert_eq!(deleted_in(&other).len(), 1);
 }
+
+#[test]
+fn as_root_a_volume_is_deleted_on_a_full_disk() {
+    let scratch = Scratch::new();
+    let (records, disk) = (Records(scratch.dir("kubelet")), scratch.dir("disk"));
+    crate::directory::ensure_tmpfs(&disk, Some(4 << 20)).expect("the test runs as root");
+    let [older, newer, last] = ["pvc-1", "pvc-2", "pvc-3"].map(|name| {
+        let record = Record { uid: "u".into(), node: "n".into(), ..Record::from_path(disk.join(name)) };
+        records.prepare(&record, false, None, &limits()).expect("created");
+        fs::write(record.path.join("rows"), vec![1; 1 << 20]).expect("writable");
+        record
+    });
+    let fill = || fs::write(disk.join("filler"), vec![1; 4 << 20]).expect_err("the disk is full");
+    records.delete(&older, DAY).expect("kept");
+    fill();
+    records.delete(&newer, DAY).expect_err("the older volume has to go first");
+    assert_eq!(records.delete(&newer, DAY), Ok(true));
+    assert_eq!(deleted_in(&disk), [("pvc-2".to_owned(), State::Kept)]);
+    assert_eq!(records.undelete(&newer), Ok(true));
+    fill();
+    assert_eq!(records.delete(&last, DAY), Ok(true));
+    assert!(!last.path.exists() && deleted_in(&disk).iter().all(|(_, state)| *state == State::Empty));
+}
