@@ -30,7 +30,7 @@ pub struct AllowedClients {
     /// The number of Nodes and Pods that have each network, grouped by prefix length. A lookup tries each length.
     in_cluster: RwLock<BTreeMap<u8, HashMap<IpNet, usize>>>,
     /// This host's addresses, and when they were read.
-    host_addresses: Mutex<(Vec<IpAddr>, Instant)>,
+    host_addresses: Option<Mutex<(Vec<IpAddr>, Instant)>>,
     knows_nodes: AtomicBool,
     refusals: AtomicU64,
     first_unknown: Notify,
@@ -50,13 +50,18 @@ impl AllowedClients {
             allowed: allowed.to_vec(),
             private: PRIVATE_NETWORKS.split_whitespace().map(|text| text.parse().expect("our own list")).collect(),
             in_cluster: RwLock::default(),
-            host_addresses: Mutex::new((interface_addresses(), Instant::now())),
+            host_addresses: None,
             knows_nodes: AtomicBool::new(false),
             refusals: AtomicU64::new(0),
             first_unknown: Notify::new(),
             changed: Notify::new(),
             waiting: Semaphore::new(MAX_WAITING_QUERIES),
         }
+    }
+
+    /// Also allows the addresses of this host's interfaces, as they change.
+    pub(crate) fn including_host(self) -> Self {
+        Self { host_addresses: Some(Mutex::new((interface_addresses(), Instant::now()))), ..self }
     }
 
     pub fn set_synced(&self) {
@@ -137,7 +142,7 @@ impl AllowedClients {
     }
 
     fn is_host_address(&self, ip: IpAddr) -> bool {
-        let mut known = self.host_addresses.lock();
+        let Some(mut known) = self.host_addresses.as_ref().map(Mutex::lock) else { return false };
         if known.1.elapsed() > HOST_ADDRESSES_MAX_AGE {
             *known = (interface_addresses(), Instant::now());
         }

@@ -40,7 +40,8 @@ pub async fn run(config: Config, shutdown: CancellationToken) -> anyhow::Result<
     let metrics = serve_metrics(&config, &forwarder, &synced, shutdown, &token).await?;
     let index = Arc::new(RwLock::new(Index::new(config.cluster_domain.clone())));
     let own = config.bind_addresses.iter().map(|address| IpNet::from(address.ip()));
-    let clients = Arc::new(AllowedClients::new(&Vec::from_iter(own.chain(config.allow_from.iter().copied()))));
+    let clients =
+        Arc::new(AllowedClients::new(&Vec::from_iter(own.chain(config.allow_from.iter().copied()))).including_host());
     let paths = config.autopath.then(|| Autopath::new(&config.cluster_domain));
     let paths = paths.transpose().context("--cluster-domain")?.map(Arc::new);
     if let Some(path) = config.resolv_conf {
