@@ -75,8 +75,13 @@ fn allocate(limits: &Limits, file: &File, path: &Path, bytes: u64) -> Result<()>
     preallocate(file, path, bytes).inspect_err(|_| drop(file.set_len(old)))
 }
 
+/// Allocates the file's missing blocks up to `bytes`. XFS wants free space for the whole range of one call, even for
+/// blocks that the file has, so the ranges are small.
 fn preallocate(file: &File, path: &Path, bytes: u64) -> Result<()> {
-    let reserved = fallocate(file, FallocateFlags::empty(), 0, bytes.try_into().unwrap_or(i64::MAX));
+    const STEP: i64 = 16 << 20;
+    let end = i64::try_from(bytes).unwrap_or(i64::MAX);
+    let mut starts = (0..end).step_by(STEP as usize);
+    let reserved = starts.try_for_each(|start| fallocate(file, FallocateFlags::empty(), start, STEP.min(end - start)));
     reserved.map_err(|error| format!("failed to reserve {} for {}: {error}", format_bytes(bytes), path.display()))
 }
 
