@@ -121,6 +121,8 @@ enum Command {
     Image(ImageCommand),
     /// List the built-in volumes, adopt or remove orphaned ones, and move PVCs to another node or class
     Volumes(host_volumes::Volumes),
+    /// Restore a deleted namespace or PVC from the object history, with its volumes but without Secrets
+    RestoreNamespace(namespace_restore::Options),
     /// Explain why an object is broken, or scan a namespace or cluster for problems
     #[command(after_help = WHY_EXIT_CODES)]
     Why(Box<api_commands::Why>),
@@ -331,6 +333,12 @@ impl Cli {
             Command::Volumes(command) => {
                 let (json, text) = command.run(&crate::volumes::volume_host(selector.load()?)?)?;
                 output.print(&json, &text)?;
+            }
+            Command::RestoreNamespace(options) => {
+                let (api, backups) = (selector.load()?.api()?, namespace_restore::Backups::None);
+                let log: &mut dyn std::io::Write =
+                    if matches!(output, Format::Text) { &mut std::io::stdout() } else { &mut std::io::stderr() };
+                output.print(&namespace_restore::run(&api, &options, backups, log)?, "")?;
             }
             Command::Why(why) => {
                 let report = why.run(&selector)?;

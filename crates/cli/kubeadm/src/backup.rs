@@ -3,6 +3,7 @@
 
 pub(crate) mod handover;
 pub(crate) mod job;
+pub(crate) mod namespace;
 pub mod revoked;
 pub(crate) mod schedule;
 pub mod stopped;
@@ -33,6 +34,8 @@ const LEASE_SNAPSHOT: &str = "leases.db";
 const HOST_CONFIG_FILE: &str = "host.json";
 /// The archive directory that holds the [`user_files`] under their absolute paths.
 const USER_FILES: &str = "files";
+/// No rotation replaces this key, so it identifies a cluster.
+const CLUSTER_IDENTITY_FILE: &str = "pki/front-proxy-ca.key";
 /// How many of the backups that upgrades take are kept.
 const UPGRADE_BACKUPS_KEPT: usize = 5;
 /// A restore raises the revision by this much for each second of the current time. That exceeds every revision that a
@@ -210,6 +213,17 @@ pub fn open(backup: &Path) -> anyhow::Result<(Host, shared_keys::Files)> {
     let is_there = |name: &&String| host.api_flag("encryption-provider-config") != Some(name) || text(name).is_ok();
     let secrets = host.secrets().iter().filter(is_there).map(|name| text(name)).collect::<anyhow::Result<_>>()?;
     Ok((host, secrets))
+}
+
+/// Returns when a backup's snapshot was taken.
+fn time_taken(backup: &Path) -> anyhow::Result<jiff::Timestamp> {
+    read_archive_entry(backup, SNAPSHOT, |entry| Ok(jiff::Timestamp::from_second(entry.header().mtime()?.try_into()?)?))
+}
+
+/// Returns the backups in this host's directories.
+fn archives_on_host() -> impl Iterator<Item = PathBuf> {
+    let files = |directory| list(directory).into_iter().map(move |name| Path::new(directory).join(name));
+    [SNAPSHOTS, paths::BACKUPS].into_iter().flat_map(files).filter(|path| is_archive(path))
 }
 
 fn digest(backup: &Path) -> anyhow::Result<String> {

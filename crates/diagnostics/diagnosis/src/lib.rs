@@ -22,7 +22,7 @@ mod syntax;
 #[cfg(test)]
 mod tests;
 
-pub use changes::change::describe_deletion;
+pub use changes::change::{describe_deletion, restore_advice};
 pub use cluster::source::{ConnectResult, Kind, NAMESPACE, NODE, POD, Query, Resource, Source};
 pub use diagnose::{explain, explain_absence};
 pub use evidence::missing::suggest_name;

@@ -2,7 +2,7 @@
 
 mod change;
 mod helm;
-mod manifest;
+pub mod manifest;
 mod render;
 mod timeline;
 

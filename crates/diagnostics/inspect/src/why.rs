@@ -67,7 +67,10 @@ pub async fn scan(api: &dyn Transport, namespace: Option<&str>, flags: &[String]
     if namespace.is_some()
         && let Some(error) = missing_namespace(api, scope).await
     {
-        return Err(error);
+        let (name, flags) = (scope.to_owned(), flags.to_vec());
+        let hint =
+            remote::run(api, move |source| diagnosis::describe_deletion(source, NAMESPACE, "", &name, &flags, now));
+        return Err(with_hint(error.to_string(), hint.await));
     }
     let namespace = namespace.map(str::to_owned);
     let result = remote::run(api, move |source| diagnosis::scan(source, namespace.as_deref(), now)).await?;
@@ -116,7 +119,11 @@ async fn not_found(
         diagnosis::describe_deletion(source, resource.as_kind(), &namespace, &name, &flags, now)
             .or_else(|| diagnosis::suggest_name(source, resource.as_kind(), &namespace, &name).ok()?)
     });
-    if let Ok(Some(hint)) = hint.await {
+    with_hint(message, hint.await)
+}
+
+fn with_hint(mut message: String, hint: Result<Option<String>, Error>) -> Error {
+    if let Ok(Some(hint)) = hint {
         message += &format!(". {hint}");
     }
     Error::Api { code: 404, message }

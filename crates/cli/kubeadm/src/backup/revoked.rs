@@ -10,11 +10,10 @@ use std::path::Path;
 use jiff::Timestamp;
 use serde_json::Value;
 
-use super::{SNAPSHOT, verify};
+use super::{CLUSTER_IDENTITY_FILE, SNAPSHOT, verify};
 use crate::config::Host;
 use crate::lease_store;
 use crate::members::StoreMembership;
-use crate::paths::{BACKUPS, SNAPSHOTS};
 use crate::shared_keys::Files;
 
 pub const PHASE: &str = "control-plane/revocations";
@@ -29,8 +28,6 @@ const SA_ROTATION: &str = "/secrets/kube-system/kubeadm-sa";
 const KEY_SECRETS: [&str; 3] = [SA_ROTATION, "/secrets/kube-system/kubeadm-ca", "/secrets/kube-system/kubeadm-certs"];
 
 const ROTATED_KEY_FILES: [&str; 4] = ["pki/ca.crt", "pki/ca.key", "pki/sa.pub", "pki/sa.key"];
-/// No rotation replaces this key, so it identifies a cluster.
-const CLUSTER_IDENTITY_FILE: &str = "pki/front-proxy-ca.key";
 
 /// A write to the restored store. It is skipped if the key has changed since the backup, as in a surviving external etcd.
 pub struct Change {
@@ -77,22 +74,19 @@ impl BackupState {
 
 /// Returns the changes to the store of `backup`, and replaces those of its `keys` that were rotated since.
 pub fn revocations_since(host: &Host, backup: &Path, keys: &mut Files) -> anyhow::Result<Vec<Change>> {
-    let taken = |archive: &Path| super::read_archive_entry(archive, SNAPSHOT, |entry| Ok(entry.header().mtime()?)).ok();
+    let taken = |archive: &Path| super::time_taken(archive).ok();
     let (Some(time), prefix) = (taken(backup), lease_store::key_prefix(host)) else { return Ok(Vec::new()) };
     let mut later = Vec::new();
-    for directory in [SNAPSHOTS, BACKUPS] {
-        let archives = super::list(directory).into_iter().map(|name| Path::new(directory).join(name));
-        for archive in archives.filter(|it| it != backup && super::is_archive(it) && taken(it) >= Some(time)) {
-            let read = super::open(&archive).and_then(|(_, files)| {
-                (files.get(CLUSTER_IDENTITY_FILE) == keys.get(CLUSTER_IDENTITY_FILE))
-                    .then(|| BackupState::read(&archive, files, &prefix))
-                    .transpose()
-            });
-            later.extend(read.unwrap_or_else(|error| {
-                eprintln!("warning: cannot look for later revocations: {error:#}");
-                None
-            }));
-        }
+    for archive in super::archives_on_host().filter(|it| it != backup && taken(it) >= Some(time)) {
+        let read = super::open(&archive).and_then(|(_, files)| {
+            (files.get(CLUSTER_IDENTITY_FILE) == keys.get(CLUSTER_IDENTITY_FILE))
+                .then(|| BackupState::read(&archive, files, &prefix))
+                .transpose()
+        });
+        later.extend(read.unwrap_or_else(|error| {
+            eprintln!("warning: cannot look for later revocations: {error:#}");
+            None
+        }));
     }
     if later.is_empty() {
         return Ok(Vec::new());

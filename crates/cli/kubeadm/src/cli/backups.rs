@@ -1,4 +1,4 @@
-//! `scheduled-backups`.
+//! `scheduled-backups` and `restore-namespace`.
 
 use std::path::PathBuf;
 
@@ -8,10 +8,32 @@ use backup_storage::s3::Folder;
 use backup_storage::settings::{self, Settings};
 use clap::{Args, Subcommand};
 use host_setup::files::{self, PRIVATE};
+use namespace_restore::Backups;
 
 use crate::backup::{self, job, schedule};
 use crate::config::Host;
 use crate::paths::BACKUPS;
+
+#[derive(Debug, Args)]
+pub struct RestoreNamespace {
+    #[command(flatten)]
+    options: namespace_restore::Options,
+    /// Restore the objects as they are in this backup archive [default: the newest backup on this host that has
+    /// them, and newer versions from the object history]
+    #[arg(long, value_name = "FILE")]
+    from: Option<PathBuf>,
+}
+
+impl RestoreNamespace {
+    pub fn run(self) -> anyhow::Result<()> {
+        let (api, namespace) = (Host::control_plane()?.api()?, &self.options.namespace);
+        let backups = match &self.from {
+            Some(file) => Backups::Named(backup::namespace::read(file, namespace)?),
+            None => Backups::NewestOf(Box::new(backup::namespace::read_all_on_host(namespace))),
+        };
+        namespace_restore::run(&api, &self.options, backups, &mut std::io::stdout()).map(drop)
+    }
+}
 
 #[derive(Debug, Subcommand)]
 pub enum ScheduledBackups {

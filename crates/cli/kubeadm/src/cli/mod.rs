@@ -89,6 +89,8 @@ enum Command {
     ScheduledBackups(backups::ScheduledBackups),
     /// Restore a cluster from a backup, with this host as its only control-plane node
     Restore(init::Restore),
+    /// Restore a namespace or a PVC into the running cluster, with its volumes. Existing objects are not changed
+    RestoreNamespace(backups::RestoreNamespace),
     /// Recover the cluster from a disaster
     #[command(subcommand)]
     Recover(recover::Recover),
@@ -374,6 +376,7 @@ pub fn run(cli: Cli) -> anyhow::Result<()> {
         }
         Command::ScheduledBackups(args) => args.run(),
         Command::Restore(args) => args.run(),
+        Command::RestoreNamespace(args) => args.run(),
         Command::Recover(args) => args.run(),
         Command::MoveLeases(args) => system::RUNTIME.block_on(Box::pin(args.run())),
         Command::Migrate(args) => args.run(),

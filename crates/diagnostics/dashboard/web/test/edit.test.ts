@@ -1,7 +1,7 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import { editable, LAST_APPLIED, mergeEdits, updateBody } from "../src/model/edit.ts";
-import { restorable } from "../src/model/restore.ts";
+import { needsVolume, restorable, restoreCommand } from "../src/model/restore.ts";
 
 test("changes to different fields and list items are both kept", () => {
   const result = mergeEdits(
@@ -43,6 +43,15 @@ test("only a deleted Job loses its owner and generated selector when restored", 
   const version = job({ ownerReferences: [{}], labels: { "controller-uid": "1", app: "a" } }, { selector: {} });
   assert.deepEqual(restorable(version), job({ labels: { app: "a" } }, {}));
   assert.deepEqual(restorable(version, version), version);
+});
+
+test("a deleted namespace or bound PVC is restored by a command", () => {
+  const claim = (spec: object) => ({ apiVersion: "v1", kind: "PersistentVolumeClaim", spec });
+  assert.deepEqual([claim({ volumeName: "pv" }), claim({})].map(needsVolume), [true, false]);
+  assert.equal(restoreCommand("namespaces", "", "shop"), "restore-namespace shop");
+  assert.equal(restoreCommand("persistentvolumeclaims", "shop", "data"), "restore-namespace shop --pvc data");
+  assert.equal(restoreCommand("configmaps", "shop", "data"), undefined);
+  assert.equal(restoreCommand("namespaces", "", "a; b"), undefined);
 });
 
 test("restoring never brings back an earlier owner", () => {

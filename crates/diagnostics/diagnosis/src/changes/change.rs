@@ -8,7 +8,7 @@ use serde_json::Value;
 use crate::changes::correlation::{Culprit, Timeline, object, operation};
 use crate::changes::{helm_rollback, revert};
 use crate::cluster::object::{Object as _, elapsed};
-use crate::cluster::source::{Kind, Source};
+use crate::cluster::source::{Kind, NAMESPACE, Source};
 use crate::evidence::investigation::Investigation;
 use crate::evidence::managed_by::{self, Manager};
 use crate::findings::problem::{Certainty, Change, Problem};
@@ -74,7 +74,15 @@ fn previous_version_command(change: &Value) -> String {
     format!("{history} --before {}", text::shell_word(change.text("/resourceVersion")))
 }
 
-/// Says who deleted an object and how to restore it, if the history knows. `flags` are added to the commands.
+/// Names the command that restores a namespace, or one of its PVCs, with the data of the volumes.
+pub fn restore_advice(namespace: &str, claim: Option<&str>) -> String {
+    let mut command = format!("restore-namespace {}", text::shell_word(namespace));
+    command.extend(claim.map(|claim| format!(" --pvc {}", text::shell_word(claim))));
+    format!("To restore it with its data, run `kubeadm {command}` (in a local cluster, `coxswain {command}`)")
+}
+
+/// Says who deleted an object, or else its namespace, and how to restore it, if the history knows. `flags` are added to
+/// the commands.
 pub fn describe_deletion(
     source: &dyn Source,
     kind: Kind<'_>,
@@ -83,18 +91,35 @@ pub fn describe_deletion(
     flags: &[String],
     now: Timestamp,
 ) -> Option<String> {
-    let changes = source.changes(namespace, false).ok()?;
+    if !namespace.is_empty() && matches!(source.get(NAMESPACE, "", namespace), Ok(None)) {
+        return describe_deletion(source, NAMESPACE, "", namespace, flags, now);
+    }
+    let changes =
+        if namespace.is_empty() { source.changes_in_namespaces(&[""]) } else { source.changes(namespace, false) }
+            .ok()?;
     let is_own = |it: &&Value| it["kind"] == kind.kind && it.group() == kind.group && it["name"] == name;
     let change = changes.iter().rfind(is_own).filter(|change| operation(change) == "Deleted")?;
     let last = source.object_history(kind, namespace, name).unwrap_or_default().pop().unwrap_or_default();
     let flags = String::from_iter(flags.iter().map(|flag| format!(" {}", text::shell_word(flag))));
     let advice = match (risk::undo_harm(kind.kind, "Deleted", &[], None), Manager::of(&last["object"])) {
         _ if change.flag("/redacted") => String::new(),
+        _ if let Some(advice) = restore_advice_for(change) => format!(". {advice}"),
         (Some(harm), _) => format!(". No undo is offered, because it {harm}"),
         (_, Some(manager)) => format!(". It was managed by {manager}: restore it {}", manager.where_to_edit()),
         _ => format!(". Undo: {}{flags} | kubectl apply -f -{flags}", previous_version_command(change)),
     };
     Some(summarize(change, now) + &advice)
+}
+
+/// Returns the advice for the deletion of a namespace or a PVC, whose manifest alone would bring back no data.
+fn restore_advice_for(change: &Value) -> Option<String> {
+    match (change.group(), change.text("/kind"), operation(change)) {
+        ("", "Namespace", "Deleted") => Some(restore_advice(change.text("/name"), None)),
+        ("", "PersistentVolumeClaim", "Deleted") => {
+            Some(restore_advice(change.text("/namespace"), Some(change.text("/name"))))
+        }
+        _ => None,
+    }
 }
 
 /// Records the change and its undo in the problem. Returns whether the advice names the changed object's manager.
@@ -115,6 +140,8 @@ fn describe(cx: &mut Investigation<'_>, timeline: &mut Timeline, culprit: &Culpr
     let mut names_manager = false;
     if let Some(harm) = risk::undo_harm(&object.kind, operation, &culprit.fields, Some(problem.cause)) {
         summary += &format!(". No undo is offered, because it {harm}");
+    } else if let Some(advice) = restore_advice_for(change) {
+        prepend_fix(problem, &format!("{object} was deleted. {advice}."));
     } else if problem.cause == Cause::StaleConfiguration {
         // No undo is offered: the pod has stale configuration, and the new values are probably the intended ones.
     } else if let Some(manager) = &manager {

@@ -32,11 +32,13 @@ pub fn prepare(mut object: Value, current: Option<&Value>, is_same_uid: bool) ->
 }
 
 /// Returns a warning if the manifest of a deleted object depends on something that is often deleted with it.
-pub fn warning(manifest: &Value) -> Option<String> {
+pub(super) fn warning(manifest: &Value) -> Option<String> {
     let volume = manifest["spec"]["volumeName"].as_str().filter(|_| manifest["kind"] == "PersistentVolumeClaim")?;
+    let [namespace, name] = ["namespace", "name"].map(|field| manifest["metadata"][field].as_str().unwrap_or_default());
     Some(format!(
-        "this PVC binds only to PersistentVolume {volume}. If that is Released, remove its spec.claimRef; if it was \
-         deleted, remove spec.volumeName from the PVC to get a new, empty volume"
+        "this PVC stays Pending if PersistentVolume {volume} is Released or was deleted. {}. To get a new, empty \
+         volume, remove spec.volumeName",
+        diagnosis::restore_advice(namespace, Some(name))
     ))
 }
 
@@ -59,7 +61,8 @@ fn remove_uid_node_fields(object: &mut Value) {
     }
 }
 
-fn remove(object: &mut Value, pointer: &str, keys: &[&str]) {
+/// Removes `keys` from the map at `pointer`, if there is one.
+pub fn remove(object: &mut Value, pointer: &str, keys: &[&str]) {
     if let Some(members) = object.pointer_mut(pointer).and_then(Value::as_object_mut) {
         members.retain(|key, _| !keys.contains(&key.as_str()));
     }
@@ -87,6 +90,7 @@ mod tests {
     #[test]
     fn only_a_bound_pvc_gets_a_warning() {
         let of = |spec| warning(&json!({"kind": "PersistentVolumeClaim", "spec": spec}));
-        assert!(of(json!({"volumeName": "pv-1"})).is_some_and(|text| text.contains("pv-1")) && of(json!({})).is_none());
+        let text = of(json!({"volumeName": "pv-1"})).expect("a warning");
+        assert!(text.contains("pv-1") && text.contains("restore-namespace") && of(json!({})).is_none());
     }
 }

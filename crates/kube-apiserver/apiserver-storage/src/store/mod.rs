@@ -42,7 +42,7 @@ use self::undecryptable::Undecryptable;
 use self::upstream_format::UpstreamDecoder;
 
 pub use self::compact::run as run_compactor;
-pub use self::encryption::SecretVerifier;
+pub use self::encryption::{SecretVerifier, SnapshotReader};
 pub use self::error::Error;
 pub use self::history::{HistoryStore, SegmentWrite};
 pub use self::overrides::Overrides;

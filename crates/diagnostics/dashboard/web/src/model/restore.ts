@@ -39,6 +39,18 @@ const ALLOCATED: Record<string, Path[]> = {
   Service: under("spec", "clusterIP", "clusterIPs"),
 };
 
+/** Whether a deleted object is a PVC that names a volume. That volume is released or gone, so a copy would never bind. */
+export const needsVolume = (version: Fields): boolean =>
+  builtInKind(version) === "PersistentVolumeClaim" && Boolean(field(version, "spec", "volumeName"));
+
+/** Returns the subcommand of kubeadm and coxswain that restores a deleted namespace or PVC with its data. */
+export function restoreCommand(resource: string, namespace: string, name: string): string | undefined {
+  // The names may come from the page's URL, and the command is pasted into a shell.
+  if (!/^[a-z0-9][a-z0-9.-]*$/.test(name) || !/^([a-z0-9][a-z0-9-]*)?$/.test(namespace)) return undefined;
+  if (resource === "namespaces") return `restore-namespace ${name}`;
+  return resource === "persistentvolumeclaims" ? `restore-namespace ${namespace} --pvc ${name}` : undefined;
+}
+
 /** Returns a copy with a nested field set, or removed if the value is undefined. */
 function withField(object: unknown, [key = "", ...rest]: Path, value: unknown): Fields {
   const child = field(object, key);

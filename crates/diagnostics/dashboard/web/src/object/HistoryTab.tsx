@@ -5,6 +5,7 @@ import { requestText } from "../api/http";
 import { Button } from "../components/Button";
 import { HistoryFailure } from "../components/HistoryFailure";
 import { Empty, Loading, Notice } from "../components/states";
+import { needsVolume } from "../model/restore";
 import { formatAge } from "../model/time";
 import type { KubeObject } from "../model/types";
 import { parseExactJson } from "../model/yaml";
@@ -60,7 +61,7 @@ export default function HistoryTab({ object, ...address }: ObjectAddress & { obj
               previous={versions[index + 1]}
               current={current}
             >
-              {!current && !data.redacted && (
+              {!current && !data.redacted && (object !== undefined || !needsVolume(version.object)) && (
                 <RestoreButton {...address} version={version} exists={object !== undefined} />
               )}
             </HistoryVersion>

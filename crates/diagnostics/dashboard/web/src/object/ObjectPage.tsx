@@ -13,9 +13,11 @@ import { setParam, useNamespace, useParam } from "../hooks/url";
 import { healthOf } from "../model/health";
 import { podSelectorOf } from "../model/objects";
 import { apiPath, pluralTitle, type Resource } from "../model/resources";
+import { restoreCommand } from "../model/restore";
 import { listRoute, objectRoute, withQuery } from "../model/routes";
 import { EventsTab } from "./EventsTab";
 import { LogsTab } from "./logs/LogsTab";
+import { RestoreNotice } from "./RestoreNotice";
 import { SummaryTab } from "./summary/SummaryTab";
 import { Tabs } from "./Tabs";
 import { WhyTab } from "./WhyTab";
@@ -56,6 +58,7 @@ export default function ObjectPage({
   const draft = useDraft(address.route);
   const hasPods = object && (resource.id === "pods" || podSelectorOf(object));
   const tabs = ["Summary", "Why", "Events", "History", "YAML", ...(hasPods ? ["Logs", "Terminal"] : [])];
+  const restore = !object && !loading && !error && restoreCommand(resource.id, namespace, name);
   const param = useParam("tab");
   const tab = tabs.find((tab) => tab.toLowerCase() === param) ?? "Summary";
   // The shell keeps running while other tabs are shown.
@@ -87,6 +90,7 @@ export default function ObjectPage({
       </PageHeader>
       <Tabs tabs={tabs} selected={tab} onSelect={selectTab} />
       <div className="tab-panel" role="tabpanel" aria-label={tab}>
+        {restore && <RestoreNotice command={restore} />}
         <Boundary key={tab}>{content()}</Boundary>
         {object && terminalOpened && (
           <div className="tab-panel" hidden={tab !== "Terminal"}>

@@ -19,7 +19,7 @@ use daemon::metrics::Metrics;
 
 use self::cipher::Cipher;
 use self::kms::Kms;
-pub use self::offline::SecretVerifier;
+pub use self::offline::{SecretVerifier, SnapshotReader};
 use super::{Config, Error, StoredValue};
 
 const ENCRYPTED_PREFIX: &[u8] = b"k8s:enc:";
@@ -67,12 +67,14 @@ fn plugins(rules: &[Rule]) -> impl Iterator<Item = &Kms> {
     })
 }
 
+fn resources_by_path(catalog: &Catalog) -> HashMap<String, (String, String)> {
+    let kinds = catalog.stored_kinds();
+    kinds.map(|kind| (kind.storage_path.clone(), (kind.row.group.to_string(), kind.row.plural.to_string()))).collect()
+}
+
 impl Encryption {
     pub fn new(config: &Config, prefix: &str, catalog: &Catalog, metrics: &Metrics) -> anyhow::Result<Self> {
-        let named = catalog
-            .stored_kinds()
-            .map(|kind| (kind.storage_path.clone(), (kind.row.group.to_string(), kind.row.plural.to_string())));
-        let builtin: HashMap<_, _> = named.collect();
+        let builtin = resources_by_path(catalog);
         let known: Vec<_> = builtin.values().cloned().collect();
         let rules = match &config.encryption {
             Some(path) if config.follows_encryption => {
