@@ -72,3 +72,11 @@ refuses 'nothing was deleted' coxswain volumes remove "$retained"
 refuses 'no volume' coxswain volumes remove --force ../store
 coxswain volumes remove --force "$retained"
 [[ ! -e $cluster/volumes/$retained && -s $cluster/volumes/$exported/table ]]
+
+# A deleted PVC is restored from the object history, on its Released PV.
+kubectl delete pod/newer pvc/newer
+refuses 'coxswain restore-namespace default --pvc newer' coxswain why pvc/newer
+refuses 'nothing was restored' coxswain restore-namespace default --pvc newer
+prints "volume $newer" coxswain restore-namespace default --pvc newer --force
+use newer
+has_rows newer

@@ -25,6 +25,7 @@ mod load;
 mod machine;
 mod machines;
 mod memory_qos;
+mod namespace_restore;
 mod numa;
 mod offline_images;
 mod orphans;
@@ -63,6 +64,7 @@ pub const ALL: &[Case] = cases![
     secrecy::two_hosts_keep_no_copy_of_a_secret,
     wireguard::two_hosts_block_unencrypted_pod_traffic_during_boot,
     backups::two_hosts_take_scheduled_backups,
+    namespace_restore::two_hosts_restore_a_deleted_namespace,
     sa_rotation::two_hosts_rotate_the_service_account_key,
     founding::more_control_planes_join,
     secrecy::no_secret_is_in_journals_metrics_or_events,
