@@ -4,14 +4,13 @@ use std::io::Write;
 use std::time::Duration;
 
 use anyhow::{Context as _, anyhow, bail, ensure};
-use api::duration::age_since;
 use api::meta;
 use host_setup::rest::Api;
 use host_setup::{system, table};
 use jiff::Timestamp;
 use serde_json::{Value, json};
 
-use crate::object::{Id, NAMESPACE, PVC};
+use crate::object::{Id, NAMESPACE, PVC, age_since};
 use crate::plan::{self, Action, Cluster, Plan, Step};
 use crate::progress::Log;
 use crate::request::{Options, namespace_name};

@@ -1,7 +1,8 @@
-//! Names and paths of untyped objects.
+//! Names, paths and fields of untyped objects.
 
 use std::fmt;
 
+use jiff::{SignedDuration, Timestamp};
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use serde_json::Value;
 
@@ -80,6 +81,10 @@ pub fn owners(object: &Value) -> impl Iterator<Item = &Value> {
 
 pub fn text(value: &Value) -> &str {
     value.as_str().unwrap_or_default()
+}
+
+pub fn age_since(then: Timestamp, now: Timestamp) -> String {
+    format!("{:#}", SignedDuration::from_secs((now.as_second() - then.as_second()).max(0)))
 }
 
 pub fn revision(resource_version: &Value) -> u64 {

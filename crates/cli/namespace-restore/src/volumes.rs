@@ -8,7 +8,7 @@ use jiff::Timestamp;
 use local_volumes::Record;
 use serde_json::Value;
 
-use crate::object::text;
+use crate::object::{age_since, text};
 
 #[derive(Clone, Debug)]
 pub enum State {
@@ -84,7 +84,7 @@ impl Volume {
     }
 
     pub fn describe(&self, now: Timestamp) -> String {
-        let age = String::from_iter(self.since.map(|since| format!(" {} ago", api::duration::age_since(since, now))));
+        let age = String::from_iter(self.since.map(|since| format!(" {} ago", age_since(since, now))));
         match &self.state {
             State::Kept(kept) => {
                 let size = local_volumes::format_bytes(kept.bytes);
