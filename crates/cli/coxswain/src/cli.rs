@@ -119,7 +119,7 @@ enum Command {
     /// Load and list the nodes' container images
     #[command(subcommand)]
     Image(ImageCommand),
-    /// List the built-in volumes, adopt or remove orphaned ones, and move PVCs to another node or class
+    /// List the built-in volumes, adopt or erase orphaned and deleted ones, and move PVCs to another node or class
     Volumes(host_volumes::Volumes),
     /// Restore a deleted namespace or PVC from the object history, with its volumes but without Secrets
     RestoreNamespace(namespace_restore::Options),
