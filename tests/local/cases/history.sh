@@ -72,6 +72,8 @@ refuses 'required' coxswain history --last
 refuses 'at least 1s' coxswain history --since 0s
 refuses 'greater than 0' kubectl get --raw '/apis/history.coxswain.io/v1/timeline?limit=-1'
 
+eventually refuses "ago by $admin. To restore it with its data, run \`kubeadm restore-namespace shop\`" coxswain why -n shop
+prints 'configmap/earlier created' coxswain restore-namespace shop --as copy --force
 eventually kubectl create namespace shop
 kubectl create rolebinding view -n shop --clusterrole=view --user=ann
 refuses system:history-viewer changes -n shop --kubeconfig ann.conf

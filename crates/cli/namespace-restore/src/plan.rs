@@ -134,6 +134,10 @@ fn step(saved: Saved, cluster: &Cluster, options: &Options) -> Step {
             step.decide(Action::Blocked, "an object of that name is being deleted")
         }
         _ if step.id.is(PVC) => with_volume(step, live, cluster, options),
+        // An operator may have generated a new password, which the restored data does not know.
+        Some(live) if origin == Origin::Backup && has_other_values(live, &step.manifest) => {
+            step.decide(Action::Keep, "its values differ from the backup's")
+        }
         Some(_) => Step { action: Action::Keep, notes: Vec::new(), ..step },
         None if origin == Origin::RedactedSecret => {
             step.decide(Action::Blocked, "no backup has it, and the history keeps no Secret values; create it again")
@@ -150,6 +154,11 @@ fn step(saved: Saved, cluster: &Cluster, options: &Options) -> Step {
             step
         }
     }
+}
+
+fn has_other_values(live: &Value, saved: &Value) -> bool {
+    let mut values = saved["data"].as_object().into_iter().flatten();
+    type_of(saved) == SECRET && values.any(|(key, value)| live["data"][key] != *value)
 }
 
 fn with_volume(mut step: Step, live: Option<&Value>, cluster: &Cluster, options: &Options) -> Step {

@@ -84,6 +84,12 @@ key that the pod does not use:
   omits: ["Change:"]
   changes: [{kind: ConfigMap, name: m, fields: [{path: data.other, before: a, after: b}]}]
   objects: [Crashing/p: {container: {env: [{name: K, valueFrom: {configMapKeyRef: {name: m, key: k}}}]}}, ConfigMap/m: {data: {k: v}}]
+deleted PVC, whose manifest alone would never bind:
+  expect: MissingPVC
+  prints: ["`kubeadm restore-namespace ns --pvc data`"]
+  omits: ["Undo:"]
+  changes: [{kind: PersistentVolumeClaim, name: data, operation: Deleted}]
+  objects: [Claiming/p: {}]
 unrelated deleted policy:
   expect: NetworkPolicy
   omits: ["Change:"]
