@@ -126,6 +126,16 @@ test("a draft keeps its namespace, and a retry recreates a deleted object", asyn
   await kubectl(`get configmap kept deleted taken -n ${namespace}`);
 });
 
+test("a deleted PVC names the command that restores its data", async ({ page, link, namespace }) => {
+  const spec = "{volumeName: gone, accessModes: [ReadWriteOnce], resources: {requests: {storage: 1Mi}}}";
+  await create(namespace, `{apiVersion: v1, kind: PersistentVolumeClaim, metadata: {name: data}, spec: ${spec}}`);
+  await kubectl(`delete pvc data -n ${namespace}`);
+  await page.goto(await link(`/r/persistentvolumeclaims/${namespace}/data?tab=history`));
+  await expect(page.getByText(`kubeadm restore-namespace ${namespace} --pvc data`)).toBeVisible();
+  await expect(page.getByRole("heading", { name: "Deleted" })).toBeVisible();
+  await expect(button(page, "Restore in editor")).toHaveCount(0);
+});
+
 test("an editing conflict loses neither change", async ({ page, link, namespace }) => {
   const object = `configmap settings -n ${namespace}`;
   const data = async (): Promise<unknown> => JSON.parse(await field(object, ".data"));
