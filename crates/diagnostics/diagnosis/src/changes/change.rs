@@ -91,8 +91,11 @@ pub fn describe_deletion(
     flags: &[String],
     now: Timestamp,
 ) -> Option<String> {
-    if !namespace.is_empty() && matches!(source.get(NAMESPACE, "", namespace), Ok(None)) {
-        return describe_deletion(source, NAMESPACE, "", namespace, flags, now);
+    if !namespace.is_empty()
+        && matches!(source.get(NAMESPACE, "", namespace), Ok(None))
+        && let Some(description) = describe_deletion(source, NAMESPACE, "", namespace, flags, now)
+    {
+        return Some(description);
     }
     let changes =
         if namespace.is_empty() { source.changes_in_namespaces(&[""]) } else { source.changes(namespace, false) }
