@@ -1,6 +1,7 @@
 //! Treats `--flag=` and `--flag ""` as unset, as Go programs do for strings, paths, addresses and lists.
 //!
-//! An empty boolean, number or duration remains an error. As upstream, `_` in the name of a flag means `-`.
+//! An empty boolean, number or duration remains an error. As upstream, `_` in the name of a flag means `-`,
+//! and repeated `--feature-gates` add up.
 
 use std::any::TypeId;
 use std::ffi::OsString;
@@ -66,7 +67,11 @@ fn remove_if(command: &Command, arguments: Vec<OsString>, is_unset: fn(&Arg) -> 
         };
         let separate = words.next_if(|_| inline.is_none());
         let is_empty = inline == Some("") || separate.as_ref().is_some_and(|value| value.is_empty());
-        if !is_empty || !is_unset(flag) {
+        let earlier = retained.iter_mut().rfind(|(name, _)| *name == flag.get_long() && *name == Some("feature-gates"));
+        if let (Some((_, gates)), Some(more)) = (earlier, inline.map(OsString::from).or_else(|| separate.clone())) {
+            gates.push(",");
+            gates.push(more);
+        } else if !is_empty || !is_unset(flag) {
             retained.extend([word].into_iter().chain(separate).map(|word| (flag.get_long(), word)));
         } else if !matches!(flag.get_action(), ArgAction::Append) {
             // The last value wins, so the earlier ones are unset too.
@@ -115,5 +120,15 @@ mod tests {
             assert_eq!(remove(&command, words(retained)), words(retained));
         }
         assert_eq!(remove_invalid(&command, words("--file= --list=")), words("--list="));
+    }
+
+    #[test]
+    fn repeated_feature_gates_add_up() {
+        let command = Command::new("d").arg(Arg::new("gates").long("feature-gates"));
+        let words = ["d", "--feature-gates", "A=true", "--feature-gates=B=true", "--feature-gates", "A=false"];
+        assert_eq!(
+            remove(&command, words.map(OsString::from).into()),
+            ["d", "--feature-gates", "A=true,B=true,A=false"]
+        );
     }
 }
