@@ -131,6 +131,8 @@ pub fn denied(webhook: &str, status: Option<Status>) -> ApiError {
 
 #[cfg(test)]
 mod tests {
+    use base64::Engine as _;
+
     use super::*;
 
     fn check(response: Value, mutating: bool, expected: Result<(bool, usize), &str>) {
