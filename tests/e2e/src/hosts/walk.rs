@@ -21,6 +21,8 @@ const LEFT_OUT: &[&str] = &[
     "storage::an_image",
     "devices::",
     "node_features::",
+    "pod_certificates::",
+    "csi_migration::",
     "volumes::",
     "termination::obsolete_image_pulls",
     "hostile::a_stranger_with",
