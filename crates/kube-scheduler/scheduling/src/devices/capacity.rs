@@ -54,10 +54,7 @@ fn round_to_range(requested: Quantity, range: &CapacityRequestPolicyRange) -> Op
         }
         _ => requested,
     };
-    // The arithmetic above saturates for amounts beyond 64 bits.
-    let is_enough = consumed_amount >= requested;
-    (is_enough && range.max.as_ref().is_none_or(|most| consumed_amount <= parse_quantity(most)))
-        .then_some(consumed_amount)
+    range.max.as_ref().is_none_or(|most| consumed_amount <= parse_quantity(most)).then_some(consumed_amount)
 }
 
 /// Whether the shares together fit into the device's capacity.

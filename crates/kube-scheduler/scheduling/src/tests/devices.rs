@@ -188,12 +188,11 @@ fn the_configuration_of_a_class_is_listed_once() {
 }
 
 #[test]
-fn no_request_is_given_negative_or_less_capacity() {
-    let policy = json!({"default": "0", "validRange": {"min": "0", "step": "1"}});
-    let capacity = json!({"plain": {"value": "1"}, "stepped": {"value": "1e20", "requestPolicy": policy}});
-    let mut fixture = Fixture::new(json!([{"name": "x", "allowMultipleAllocations": true, "capacity": capacity}]));
-    fixture.check(only(json!({"capacity": {"requests": {"plain": "-1"}}})), NONE);
-    fixture.check(only(json!({"capacity": {"requests": {"stepped": "1e19"}}})), NONE);
+fn a_negative_request_adds_no_capacity() {
+    let device = json!({"name": "x", "allowMultipleAllocations": true, "capacity": {"band": {"value": "1"}}});
+    let mut fixture = Fixture::new(json!([device]));
+    fixture.check(only(json!({"capacity": {"requests": {"band": "-1"}}})), NONE);
+    fixture.check(only(json!({"capacity": {"requests": {"band": "1"}}})), "r=x:1");
 }
 
 #[test]

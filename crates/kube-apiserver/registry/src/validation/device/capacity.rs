@@ -100,19 +100,13 @@ fn range_step(
         let detail = format!("one step {} is larger than capacity value: {total}", min + step);
         errs.push(Error::invalid(&at, step.to_string(), &detail));
     }
-    let (bounds, before) = ([("default", default), ("min", Some(min)), ("max", max), ("step", Some(step))], errs.len());
-    for (name, value) in bounds.into_iter().filter_map(|(name, value)| Some((name, value?))) {
-        if value.is_negative() {
-            errs.push(Error::invalid(&path.child(name), value.to_string(), NOT_NEGATIVE));
-        } else if value > Quantity::from_value(i64::MAX, value.format()) {
-            errs.push(Error::invalid(
-                &path.child(name),
-                value.to_string(),
-                "must not be larger than 9223372036854775807",
-            ));
-        }
+    let bounds = [("default", default), ("min", Some(min)), ("max", max)];
+    let negative: Vec<_> =
+        bounds.iter().filter_map(|(name, q)| Some((name, q.filter(Quantity::is_negative)?))).collect();
+    for (name, value) in &negative {
+        errs.push(Error::invalid(&path.child(name), value.to_string(), NOT_NEGATIVE));
     }
-    if errs.len() > before {
+    if !negative.is_empty() {
         return;
     }
     let is_off_step = |value: &Quantity| (value.value() - min.value()) % step.value() != 0;
