@@ -32,7 +32,7 @@ impl ResolvConf {
             lines.filter_map(move |mut words| (words.next() == Some(keyword)).then_some(words))
         };
         let servers = values("nameserver").filter_map(|mut words| server_address(words.next()?)).take(MAX_NAME_SERVERS);
-        let domains = values("search").last().into_iter().flatten();
+        let domains = values("search").next_back().into_iter().flatten();
         let domains = domains.filter_map(|word| Name::parse(word, Some(&Name::root())).ok());
         Self {
             servers: servers.filter(|server| !own.iter().any(|bound| receives_packets_for(*bound, *server))).collect(),
