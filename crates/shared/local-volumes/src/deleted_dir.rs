@@ -22,6 +22,7 @@ const DATA: &str = "data";
 const PURGING: &str = "purging";
 /// The prefix of a file with an [`Age`]. The node's name follows.
 const AGE_PREFIX: &str = "age-";
+const AGE_TEMP: &str = ".age";
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum State {
@@ -90,7 +91,7 @@ impl Entry {
     }
 
     fn save_age(&self, node: &str, uptime: u64) -> io::Result<()> {
-        let temp = self.dir.join(".age");
+        let temp = self.dir.join(AGE_TEMP);
         fs::write(&temp, serde_json::to_vec(&Age { seconds: self.age(node, uptime), uptime })?)?;
         fs::rename(temp, self.dir.join(format!("{AGE_PREFIX}{node}")))
     }
@@ -191,7 +192,7 @@ impl Folder {
         fs::rename(entry.data(), path)?;
         sync(&self.parent).and_then(|()| sync(&entry.dir))?;
         // A kubelet removes the entry if this fails.
-        let _ = fs::remove_dir_all(&entry.dir);
+        let _ = remove_entry(&entry.dir);
         Ok(record)
     }
 
@@ -203,7 +204,7 @@ impl Folder {
             sync(&entry.dir)?;
         }
         remove_tree(&purging)?;
-        fs::remove_dir_all(&entry.dir)
+        remove_entry(&entry.dir)
     }
 
     /// Saves the ages that `node` has counted, if that is due. All are saved together, so that a reboot keeps their order.
@@ -214,6 +215,35 @@ impl Folder {
     }
 }
 
+/// Removes an entry that has only its record and ages. Any other content stays: an entry whose directory could not be
+/// read looks empty although it has its data.
+fn remove_entry(dir: &Path) -> io::Result<()> {
+    let files = dir.read_dir()?.collect::<io::Result<Vec<_>>>()?;
+    let is_metadata = |name: &str| name == RECORD || name == AGE_TEMP || name.starts_with(AGE_PREFIX);
+    if let Some(other) = files.iter().find(|file| !file.file_name().to_str().is_some_and(is_metadata)) {
+        return Err(io::Error::other(format!("{} was not marked for purging, and is kept", other.path().display())));
+    }
+    files.iter().try_for_each(|file| fs::remove_file(file.path()))?;
+    fs::remove_dir(dir)
+}
+
 fn sync(dir: &Path) -> io::Result<()> {
     File::open(dir)?.sync_all()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn removing_an_entry_never_removes_data() -> io::Result<()> {
+        let dir = std::env::temp_dir().join(format!("coxswain-deleted-entry-{}", std::process::id()));
+        fs::create_dir_all(dir.join(DATA))?;
+        [RECORD, AGE_TEMP, "age-n"].iter().try_for_each(|name| fs::write(dir.join(name), ""))?;
+        assert!(remove_entry(&dir).is_err() && dir.join(DATA).exists() && dir.join(RECORD).exists());
+        fs::remove_dir(dir.join(DATA))?;
+        remove_entry(&dir)?;
+        assert!(!dir.exists());
+        Ok(())
+    }
 }
