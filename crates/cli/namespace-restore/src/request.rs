@@ -2,7 +2,7 @@
 
 use clap::Args;
 
-/// What to restore, and under which name.
+/// The arguments of `restore-namespace`.
 #[derive(Debug, Default, Args)]
 pub struct Options {
     /// Namespace to restore, or that of the PVC

@@ -10,7 +10,7 @@ use crate::object::{Id, NAMESPACE, SECRET, revision, type_of};
 
 const LAST_APPLIED: &str = "kubectl.kubernetes.io/last-applied-configuration";
 
-/// What a backup holds of one namespace.
+/// The objects of one namespace in a backup.
 #[derive(Debug, Default)]
 pub struct Backup {
     pub path: String,
@@ -23,7 +23,7 @@ pub struct Backup {
     pub unreadable: Vec<String>,
 }
 
-/// What the object history knows of the deletion of a namespace or a PVC.
+/// The deletion of a namespace or a PVC, as recorded in the object history.
 #[derive(Debug, Default)]
 pub struct Deletion {
     pub time: Timestamp,

@@ -96,7 +96,7 @@ impl Volume {
     }
 }
 
-/// What is known of the PVC that needs a volume.
+/// The PVC that needs a volume.
 pub struct Wanted<'a> {
     /// The volume that it was bound to. Empty if it was not bound when it was saved.
     pub volume: &'a str,

@@ -20,7 +20,7 @@ const SCHEDULED_TIMESTAMP: &str = "batch.kubernetes.io/cronjob-scheduled-timesta
 /// More missed starts than this cause a warning. In any case, only the latest one is started.
 const TOO_MANY_MISSED: u32 = 100;
 /// A last start that is further in the future than this was recorded by a wrong clock, and is ignored. A smaller step
-/// of the clock only pauses the schedule, so that no time runs twice.
+/// of the clock only pauses the schedule, so that no scheduled time starts a second Job.
 const MAX_CLOCK_STEP_SECONDS: i64 = 10 * 60;
 
 pub struct ObservedState<'a> {
