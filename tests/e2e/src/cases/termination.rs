@@ -19,7 +19,15 @@ spec: {{nodeName: node-2, restartPolicy: Never, terminationGracePeriodSeconds: 9
     )
 }
 
+/// Returns how many containers on node-2 have exited with code 139. An earlier run of the case may have counted one.
+fn crashed_containers(c: &Cluster) -> anyhow::Result<u64> {
+    let series = r#"kubelet_terminated_containers_total{container_type="container",exit_code="139",reason="Error"} "#;
+    let metrics = c.k("get --raw /api/v1/nodes/node-2/proxy/metrics")?;
+    Ok(metrics.lines().find_map(|line| line.strip_prefix(series)).unwrap_or("0").parse()?)
+}
+
 pub fn hooks_end_with_their_container_and_run_once(c: &Cluster) -> anyhow::Result<()> {
+    let crashed_before = crashed_containers(c)?;
     let script = "until [ -e /done ]; do sleep 0.1; done";
     let counted = "lifecycle: {preStop: {exec: {command: [sh, -c, 'echo -n x >>/dev/termination-log; sleep 800']}}}";
     c.apply(
@@ -43,9 +51,8 @@ pub fn hooks_end_with_their_container_and_run_once(c: &Cluster) -> anyhow::Resul
 
     let sandbox = r#"{.status.phase} {.status.conditions[?(@.type=="PodReadyToStartContainers")].status}"#;
     c.await_json("pod post-start", sandbox, "Failed False")?;
-    let counter =
-        "kubelet_terminated_containers_total{container_type=\"container\",exit_code=\"139\",reason=\"Error\"} 1\n";
-    contains(&c.k("get --raw /api/v1/nodes/node-2/proxy/metrics")?, &[counter])?;
+    let crashed = crashed_containers(c)? - crashed_before;
+    anyhow::ensure!(crashed == 1, "the kubelet counted {crashed} crashed containers");
     c.k("delete pod post-start").map(drop)
 }
 
