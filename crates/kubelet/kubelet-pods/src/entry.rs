@@ -1,6 +1,7 @@
 //! The state of one pod that its worker, its source and the kubelet API share.
 
 use std::collections::BTreeMap;
+use std::sync::atomic::AtomicU64;
 use std::sync::{Arc, LazyLock, Weak};
 
 use daemon::CancellationToken;
@@ -65,6 +66,8 @@ pub struct PodEntry {
     pub probes: Mutex<BTreeMap<String, ProbeResults>>,
     /// The number of probes by container, probe type and result.
     pub probe_counts: Mutex<BTreeMap<(String, &'static str, &'static str), u64>>,
+    /// Counts the beginnings and ends of the pauses for backups, so it is odd during one.
+    pub(crate) pause_edges: AtomicU64,
     view: Mutex<SyncResult>,
     /// Cancelled after the worker's first sync. Until then only the pod's initial status is known.
     first_sync: CancellationToken,
@@ -104,6 +107,7 @@ impl PodEntry {
             desired: Mutex::new(DesiredPod { pod, removed: false, mirror: None }),
             probes,
             probe_counts: Mutex::default(),
+            pause_edges: AtomicU64::default(),
             view: Mutex::new(view),
             first_sync: CancellationToken::new(),
             written: Mutex::default(),

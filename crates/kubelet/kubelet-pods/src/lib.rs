@@ -3,6 +3,7 @@
 //! Of the kubelet crates, it may depend on `kubelet-volumes` and the layers below it. See `docs/design/node.md`.
 
 pub mod admission;
+pub mod backup;
 mod checkpoint_writer;
 mod clock;
 pub mod container;

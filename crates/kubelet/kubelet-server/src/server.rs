@@ -16,6 +16,7 @@ use hyper::service::service_fn;
 use hyper_util::rt::TokioIo;
 use kubelet_config::flags::Flags;
 use kubelet_pods::manager::Pods;
+use local_volumes::backups::STORE_ROUTE;
 use local_volumes::moves;
 use nix::sys::socket::{setsockopt, sockopt};
 use serde_json::json;
@@ -28,7 +29,7 @@ use crate::body::{self, Body, flatten, not_found, text};
 use crate::preauth::PreauthBudget;
 use crate::request::Query;
 use crate::stats::StatsDeps;
-use crate::{checkpoint, log_query, logs, metrics, node_logs, pods, streams, tls, volume_moves};
+use crate::{checkpoint, log_query, logs, metrics, node_logs, pods, stored_backups, streams, tls, volume_operations};
 
 /// The limit on connections without an authorized request. The others have no shared limit, because one tenant could
 /// exhaust it by following logs through the API server.
@@ -148,7 +149,7 @@ impl Server {
         let config = &self.deps.settings().config;
         match parts.as_slice() {
             ["run" | "exec" | "attach" | "portForward" | "containerLogs" | "logs" | "configz" | "runningpods", ..]
-            | ["checkpoint" | "flagz" | "statusz" | moves::ROUTE, ..]
+            | ["checkpoint" | "flagz" | "statusz" | moves::ROUTE | STORE_ROUTE, ..]
                 if !config.enable_debugging_handlers =>
             {
                 text(StatusCode::METHOD_NOT_ALLOWED, "Debug endpoints are disabled.\n")
@@ -183,8 +184,9 @@ impl Server {
             },
             [moves::ROUTE, name, operation] => {
                 let client = self.authenticator.client();
-                Box::pin(volume_moves::serve(self.deps.settings(), client, request, name, operation)).await
+                Box::pin(volume_operations::serve(&*self.deps, &self.pods, client, request, name, operation)).await
             }
+            [STORE_ROUTE, operation] => Box::pin(stored_backups::serve(self.deps.settings(), request, operation)).await,
             ["exec" | "attach", ..] => {
                 flatten(streams::exec_or_attach(self.deps.cri(), &self.pods, request, &parts).await)
             }

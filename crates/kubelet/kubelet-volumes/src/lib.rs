@@ -3,6 +3,7 @@
 //! Of the kubelet crates, it may depend on `kubelet-devices` and the layers below it. See `docs/design/node.md`.
 
 mod atomic_writer;
+pub mod backup_store;
 mod certificates;
 pub mod csi;
 pub mod directory;

@@ -25,7 +25,7 @@ use kubelet_node::certificates::{self, Role, bootstrap};
 use kubelet_node::{capacity, csi_limits, eviction, image_gc, kernel, lease, register, shutdown};
 use kubelet_pods::manager::Pods;
 use kubelet_pods::worker::WorkerDeps;
-use kubelet_pods::{admission, memory_qos, pleg, static_pods};
+use kubelet_pods::{admission, backup, memory_qos, pleg, static_pods};
 use kubelet_runtime::cgroups::Cgroups;
 use kubelet_runtime::images::Images;
 use kubelet_server::auth::Authenticator;
@@ -162,6 +162,8 @@ impl App {
         if self.ctx.settings.config.make_iptables_util_chains {
             tasks.spawn(crate::firewall::run());
         }
+        let ctx = self.ctx.clone();
+        tasks.spawn(async move { backup::finish_interrupted_capture(&ctx.settings.root_dir, &ctx.cri).await });
         kubelet_volumes::find_deleted_volumes(&self.ctx.settings).await;
         let authenticator = Authenticator::new(self.ctx.api.clone(), &self.ctx.settings);
         let (health, tracing) = (self.health.clone(), self.tracing.clone());

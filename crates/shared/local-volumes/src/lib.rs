@@ -5,9 +5,11 @@
 //! [`FINALIZER`] on the PV until the UID leaves that list.
 //!
 //! [`limited`] describes volumes whose size is enforced, and [`moves`] how a volume changes its node or class.
-//! [`deleted`] describes how long a deleted volume is kept, and [`deleted_dir`] stores it.
+//! [`deleted`] describes how long a deleted volume is kept, and [`deleted_dir`] stores it. [`backups`] has the
+//! requests that back volumes up.
 
 mod adoption;
+pub mod backups;
 pub mod deleted;
 pub mod deleted_dir;
 pub mod limited;

@@ -31,14 +31,17 @@ pub const USE_STALE_ANNOTATION: &str = "local.coxswain.io/use-stale-copy";
 pub const TAKEN_OVER_MESSAGE: &str = "another command or the PV controller has taken over the move";
 /// The first component of the kubelet's paths, `POST /localVolumes/PV_NAME/OPERATION`.
 pub const ROUTE: &str = "localVolumes";
-/// The protocol to which the operations `send` and `receive` upgrade.
+/// The protocol to which the operations `send`, `receive`, `backup` and `restore` upgrade.
 ///
-/// The client writes rsync's bytes unchanged. The kubelet writes frames: a kind, a 32-bit big-endian length and a payload.
+/// The client writes the bytes for rsync or restic unchanged. The kubelet writes frames: a kind, a 32-bit big-endian length and a payload.
 pub const PROTOCOL: &str = "coxswain-volume-copy/1";
-/// A frame of rsync's bytes.
+/// A frame of the program's bytes.
 pub const DATA_FRAME: u8 = 0;
 /// A frame with a [`Progress`] in JSON, which is sent at least every few seconds.
 pub const PROGRESS_FRAME: u8 = 1;
+/// Runs its arguments with the standard input and output on descriptors 3 and 4, and all other output on standard error.
+/// The program does not inherit a daemon's protection from the OOM killer.
+pub const CLIENT_SCRIPT: &str = r#"echo 1000 >/proc/self/oom_score_adj; exec "$@" 3<&0 4>&1 >&2 </dev/null"#;
 /// The limit of a frame's payload.
 pub const MAX_FRAME_BYTES: usize = 256 << 10;
 /// The limit of a list of changed files. With more, all files are verified.
@@ -162,15 +165,15 @@ pub struct VolumeSpace {
     pub max_files: u64,
 }
 
-/// The state of one rsync run.
+/// The state of one run of rsync or restic.
 #[derive(Clone, Debug, Default, Deserialize, PartialEq, Eq, Serialize)]
 #[serde(default, rename_all = "camelCase")]
 pub struct Progress {
     /// The size of the files that were transferred so far.
     pub bytes: u64,
-    /// The number of files that differed.
+    /// The number of files that differed or, for a backup, 1 if the volume changed while it was read.
     pub changes: u64,
-    /// The first lines of rsync's other output.
+    /// The first lines of the program's other output.
     pub messages: Vec<String>,
     /// Set in the last frame.
     pub exit_code: Option<i32>,

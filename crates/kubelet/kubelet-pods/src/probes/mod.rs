@@ -6,6 +6,7 @@ pub mod tls;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use client::recorder::Type;
@@ -153,6 +154,7 @@ impl ProbeTask {
 
     async fn probe_and_record(&self, state: &mut ProbeState, timing: Timing) {
         let (timeout, age) = (timing.timeout, self.age());
+        let pause_edges = self.entry.pause_edges.load(Ordering::SeqCst);
         let mut report = self.probe(timeout).await;
         for _ in 1..ATTEMPTS {
             if report.is_ok() {
@@ -161,6 +163,10 @@ impl ProbeTask {
             report = self.probe(timeout).await;
         }
         let (outcome, event) = outcome_and_event(self.kind, report);
+        let was_paused = pause_edges % 2 == 1 || self.entry.pause_edges.load(Ordering::SeqCst) != pause_edges;
+        if was_paused && outcome != Some(Outcome::Success) {
+            return;
+        }
         // Early startup probes only let a fast container become ready sooner, so their failures do not count.
         if self.kind == Kind::Startup && outcome != Some(Outcome::Success) && age < timing.first_period_after_delay() {
             return;

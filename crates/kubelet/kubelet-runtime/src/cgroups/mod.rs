@@ -4,6 +4,7 @@
 //! found and removed.
 
 mod files;
+pub mod freezer;
 mod memory_qos;
 mod slices;
 
@@ -300,6 +301,12 @@ impl Cgroups {
 
     pub fn process_count(&self, pod: &Pod) -> u64 {
         if self.per_qos { self.hierarchy.process_count(&self.parent(pod)) } else { 0 }
+    }
+
+    /// Returns the file that pauses all processes of a pod, or `None` if pods have no cgroups of their own.
+    pub fn freezer(&self, pod: &Pod) -> Option<std::path::PathBuf> {
+        let name = if matches!(self.hierarchy, Hierarchy::V2) { freezer::V2_FILE } else { freezer::V1_FILE };
+        self.per_qos.then(|| self.hierarchy.file("freezer", &self.parent(pod), name))
     }
 
     /// Reads a file of the cgroup that the runtime created for a container or sandbox of the pod.

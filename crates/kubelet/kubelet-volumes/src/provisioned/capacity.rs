@@ -5,6 +5,7 @@ use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 
 use kubelet_config::settings::Settings;
+use local_volumes::backups::NOT_INSTALLED;
 use local_volumes::format_bytes;
 use local_volumes::limited::FreeCapacity;
 use nix::sys::statfs::{self, EXT4_SUPER_MAGIC, OVERLAYFS_SUPER_MAGIC, TMPFS_MAGIC, XFS_SUPER_MAGIC};
@@ -19,6 +20,8 @@ use crate::volume::Result;
 /// The programs that size-limited volumes need, with their Debian packages.
 const REQUIRED_PROGRAMS: [(&str, &str); 3] =
     [("losetup", "mount"), ("mkfs.ext4", "e2fsprogs"), ("resize2fs", "e2fsprogs")];
+/// Backups leave a tenth of a disk for applications to grow into, but no more than this.
+const MAX_BACKUP_HEADROOM: u64 = 4 << 30;
 
 /// The kubelet's settings that determine the free capacity.
 #[derive(Clone)]
@@ -49,6 +52,16 @@ impl Limits {
         let (disk, device, reserved) = self.measure(dir)?;
         let [bytes, inodes] = deleted::reclaimable(device);
         Ok([(disk.available_bytes + bytes).saturating_sub(reserved), disk.inodes_free + inodes])
+    }
+
+    /// Returns the bytes and inodes that backups may add to the disk of `dir`. They stay clear of the eviction
+    /// thresholds, and of the level at which deleted volumes are purged.
+    pub fn spare_for_backups(&self, dir: &Path) -> Result<BytesAndInodes> {
+        let (disk, _, reserved) = self.measure(dir)?;
+        let kept = reserved.saturating_add(MAX_BACKUP_HEADROOM.min(disk.capacity_bytes / 10));
+        // A file system without a fixed number of inodes reports none.
+        let inodes = if disk.inodes == 0 { u64::MAX } else { disk.inodes_free.saturating_sub(disk.inodes / 10) };
+        Ok([disk.available_bytes.saturating_sub(kept), inodes])
     }
 
     /// Purges deleted volumes so that `dir` can grow by these bytes and inodes. Purges none if that would not be enough.
@@ -96,7 +109,14 @@ pub fn missing_requirement() -> Option<String> {
     control.err().map(|error| format!("loop devices are not available (/dev/loop-control: {error})"))
 }
 
-pub fn is_installed(program: &str) -> bool {
+/// Fails unless a program that has a package of its name is installed.
+pub fn require_program(program: &str) -> Result<()> {
+    is_installed(program)
+        .then_some(())
+        .ok_or_else(|| format!("{program} {NOT_INSTALLED}; install the package {program}"))
+}
+
+fn is_installed(program: &str) -> bool {
     std::env::split_paths(&std::env::var_os("PATH").unwrap_or_default()).any(|dir| dir.join(program).is_file())
 }
 

@@ -89,6 +89,9 @@ impl Reclaimer<'_> {
             }
         }
         for parent in &parents {
+            let (dir, own) = (parent.clone(), node.clone());
+            // Removing the copy of a large volume takes long.
+            blocking::spawn(move || work_dir::remove_stale_beside(&dir, &own));
             let (records, node, dir) = (records.clone(), node.clone(), parent.clone());
             let repair = move || {
                 restrict_access(&dir);

@@ -12,6 +12,7 @@ use k8s_openapi::api::core::v1::PersistentVolume;
 use kubelet_common::interrupt::interruptible;
 use kubelet_common::keyed_mutex::KeyedMutex;
 use kubelet_config::settings::Settings;
+use local_volumes::backups::STAGING_DIR;
 use local_volumes::deleted_dir::{self, DELETED_DIR, Folder, State};
 use local_volumes::{CREATED, DEFAULT_PARENT, LEGACY_RECORDS, RECORD_COPIES_DIR, RECORDS, Record};
 use tokio::sync::Notify;
@@ -88,10 +89,11 @@ impl Records {
         if !path.try_exists().map_err(path_error(path))? {
             if has_existed || self.has_record(path) || Record::copy_path(path).exists() {
                 return Err(format!(
-                    "{kind} {} of PersistentVolume {} is missing: mount its disk or restore it; to start with no \
-                     data, recreate the PVC",
+                    "{kind} {} of PersistentVolume {} is missing: mount its disk or restore it, with `kubeadm \
+                     recover node {}`; to start with no data, recreate the PVC",
                     path.display(),
-                    record.name()
+                    record.name(),
+                    record.node
                 ));
             }
             create_volume(record, fs_group, limits)?;
@@ -243,7 +245,7 @@ pub fn restrict_access(parent: &Path) {
     let is_ours = |entry: PathBuf| {
         let name = entry.file_name().unwrap_or_default().to_string_lossy();
         name.trim_start_matches('.').starts_with("pvc-")
-            || [RECORD_COPIES_DIR, DELETED_DIR, "lost+found"].contains(&&*name)
+            || [RECORD_COPIES_DIR, DELETED_DIR, STAGING_DIR, "lost+found"].contains(&&*name)
     };
     // Closing a shared directory such as /tmp or /srv would break other programs.
     let is_dedicated = parent.ends_with("coxswain-volumes") || (mode & 0o1000 == 0 && dir_entries(parent).all(is_ours));

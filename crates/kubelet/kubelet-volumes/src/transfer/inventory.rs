@@ -11,28 +11,42 @@ use std::os::unix::ffi::OsStrExt as _;
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 
+use jiff::Timestamp;
+use local_volumes::backups::Contents;
 use local_volumes::moves::MAX_LIST_BYTES;
+use nix::errno::Errno;
 use sha2::{Digest as _, Sha256};
 
 use crate::mounts::path_error;
 use crate::volume::Result;
 
 /// A write can still be under way this many seconds after it has set the file's times.
-const SETTLE_SECONDS: i64 = 3;
+pub const SETTLE_SECONDS: i64 = 3;
 
-/// Visits everything but directories, with its path relative to `top`. What vanishes meanwhile is skipped.
+/// Whether the error means that a path no longer leads to a file without following a symlink.
+pub fn is_gone(error: &io::Error) -> bool {
+    matches!(error.raw_os_error().map(Errno::from_raw), Some(Errno::ENOENT | Errno::ENOTDIR | Errno::ELOOP))
+}
+
+/// Like [`walk_all`], without the directories.
 fn walk(top: &Path, mut visit: impl FnMut(&Path, &Metadata) -> io::Result<()>) -> io::Result<()> {
-    let mut pending = vec![PathBuf::new()];
-    while let Some(dir) = pending.pop() {
+    walk_all(top, |path, found| if found.is_dir() { Ok(()) } else { visit(path, found) })
+}
+
+/// Visits `top` and everything in it, with its relative path. What vanishes meanwhile is skipped.
+fn walk_all(top: &Path, mut visit: impl FnMut(&Path, &Metadata) -> io::Result<()>) -> io::Result<()> {
+    let mut pending = vec![(PathBuf::new(), top.metadata()?)];
+    while let Some((dir, found)) = pending.pop() {
+        visit(&dir, &found)?;
         let entries = match top.join(&dir).read_dir() {
-            Err(error) if matches!(error.kind(), io::ErrorKind::NotFound | io::ErrorKind::NotADirectory) => continue,
+            Err(error) if is_gone(&error) => continue,
             entries => entries?,
         };
         for entry in entries {
             let entry = entry?;
             match entry.metadata() {
                 Err(error) if error.kind() == io::ErrorKind::NotFound => {}
-                Ok(found) if found.is_dir() => pending.push(dir.join(entry.file_name())),
+                Ok(found) if found.is_dir() => pending.push((dir.join(entry.file_name()), found)),
                 found => visit(&dir.join(entry.file_name()), &found?)?,
             }
         }
@@ -46,9 +60,43 @@ fn fingerprint(salt: &str, path: &Path, found: &Metadata) -> [u8; 8] {
     hasher.finish().to_be_bytes()
 }
 
+/// The result of [`scan`].
+#[derive(Debug, PartialEq)]
+pub struct Scan {
+    pub contents: Contents,
+    /// Whether every later write changes the fingerprint.
+    pub is_settled: bool,
+}
+
+/// Measures a tree whose file system was last synced at `synced`, and visits its regular files with their fingerprints.
+///
+/// A file has none if it changed around or after that time: a write that is under way, or one through a memory mapping
+/// to a page that is already dirty, does not change its times again.
+pub fn scan(
+    top: &Path,
+    synced: Timestamp,
+    mut visit: impl FnMut(&Path, &Metadata, Option<u64>) -> io::Result<()>,
+) -> io::Result<Scan> {
+    let (mut contents, mut latest) = (Contents::default(), 0);
+    let settled = synced.as_second() - SETTLE_SECONDS;
+    walk_all(top, |path, found| {
+        let own = u64::from_be_bytes(fingerprint("", path, found));
+        contents.fingerprint = contents.fingerprint.wrapping_add(own);
+        contents.bytes += found.blocks() * 512 / if found.is_dir() { 1 } else { found.nlink().max(1) };
+        contents.files += 1;
+        // A time in the future comes from a clock that has been corrected since.
+        let is_recent = found.ctime() >= settled;
+        let time = if is_recent && found.ctime() > Timestamp::now().as_second() + 1 { 0 } else { found.ctime() };
+        latest = latest.max(time);
+        if found.is_file() { visit(path, found, (time < settled).then_some(own)) } else { Ok(()) }
+    })?;
+    contents.idle_seconds = (synced.as_second() - latest).try_into().unwrap_or(0);
+    Ok(Scan { contents, is_settled: latest < settled })
+}
+
 /// Writes the sorted fingerprints of the files below `top` to `file`.
 pub fn write_inventory(top: &Path, salt: &str, file: &Path) -> Result<()> {
-    write_settled_files(top, salt, file, jiff::Timestamp::now().as_second() - SETTLE_SECONDS)
+    write_settled_files(top, salt, file, Timestamp::now().as_second() - SETTLE_SECONDS)
 }
 
 fn write_settled_files(top: &Path, salt: &str, file: &Path, settled: i64) -> Result<()> {

@@ -1,35 +1,41 @@
-//! The kubelet's operations for `volumes move`. `local_volumes::moves` describes the protocol.
+//! The kubelet's operations that move, back up and restore volumes. `local_volumes::moves` and `local_volumes::backups`
+//! describe the protocol.
 //!
-//! Each operation reads its PV from the API server, and is refused unless that PV is part of a move on this node.
+//! Each operation reads its PV from the API server, and is refused unless that PV is on this node. Only the target of a
+//! move or a restore can be written.
 
+pub mod capture;
 mod inventory;
+mod private_mount;
 mod progress;
+mod relay;
+mod restic;
 mod rsync;
+mod staging;
 
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
 use k8s_openapi::api::core::v1::PersistentVolume;
 use kube::api::Api;
 use kubelet_config::settings::Settings;
 use local_volumes::Record;
+use local_volumes::backups::Contents;
 use local_volumes::moves::{self, Move, Phase, VolumeSpace};
-use nix::mount::MsFlags;
 use podsync::volume_pressure::BytesAndInodes;
 
-pub use self::rsync::{Copy, Pass};
+use self::capture::Source;
+use self::private_mount::PrivateMount;
+pub use self::relay::Copy;
+use self::relay::Program;
+pub use self::rsync::Pass;
 use crate::disk::{self, Disk};
 use crate::layout;
 use crate::local_device::run_blocking;
-use crate::mounts::{mounts_below, path_error};
+use crate::mounts::{path_error, remove_tree};
 use crate::provisioned::capacity::{self, Limits};
-use crate::provisioned::image_file::MountedImage;
 use crate::provisioned::receivers::ReceiverGuard;
-use crate::provisioned::records;
-use crate::provisioned::work_dir::{self, WorkDir};
+use crate::provisioned::{records, work_dir};
 use crate::volume::Result;
-
-/// Kernels before 5.10 ignore this flag.
-const NO_SYMLINKS: MsFlags = MsFlags::from_bits_retain(256);
 
 /// A built-in volume of this node, with its current PV.
 pub struct Volume<'a> {
@@ -38,56 +44,31 @@ pub struct Volume<'a> {
     record: Record,
 }
 
-/// A volume that is bind-mounted at `data` in a private directory. Symlinks and devices in it cannot be opened.
-struct PrivateMount(WorkDir);
-
-impl PrivateMount {
-    fn new(root: &Path, record: &Record, is_writable: bool) -> Result<Self> {
-        let (dir, path) = (WorkDir::new(root)?, &record.path);
-        if let Some(mount) =
-            mounts_below(path).map_err(path_error(path))?.iter().find(|it| it.file_name() != path.file_name())
-        {
-            return Err(format!("the volume contains the mount {}; unmount it first", mount.display()));
-        }
-        let image = record.is_limited.then(|| MountedImage::new(root, path)).transpose()?;
-        let (source, target) = (image.as_ref().map_or(path.clone(), MountedImage::data_dir), dir.subdirectory("data")?);
-        let mut flags = MsFlags::MS_REMOUNT | MsFlags::MS_NODEV | MsFlags::MS_NOSUID | MsFlags::MS_NOEXEC | NO_SYMLINKS;
-        flags.set(MsFlags::MS_RDONLY, !is_writable);
-        for flags in [MsFlags::empty(), flags] {
-            nix::mount::mount(Some(&source), &target, None::<&str>, MsFlags::MS_BIND | flags, None::<&str>)
-                .map_err(|error| format!("failed to bind mount {}: {error}", path.display()))?;
-        }
-        Ok(Self(dir))
-    }
-
-    fn data_dir(&self) -> PathBuf {
-        self.0.path().join("data")
-    }
-
-    fn sync(&self) -> Result<()> {
-        let top = std::fs::File::open(self.data_dir()).map_err(path_error(&self.data_dir()))?;
-        nix::unistd::syncfs(top).map_err(|error| format!("failed to write the volume to disk: {error}"))
-    }
-}
-
 impl<'a> Volume<'a> {
-    /// Fails unless the PV is the source or the target of a move, and belongs to this node.
+    /// Fails unless the PV is a built-in volume of this node.
     pub async fn get(settings: &'a Settings, client: &kube::Client, name: &str) -> Result<Self> {
         let volumes = Api::<PersistentVolume>::all(client.clone());
         let object = Box::pin(volumes.get(name)).await.map_err(|error| error.to_string())?;
         let record = Record::of(&object, &settings.node_name)
             .filter(|record| local_volumes::node_name(&object) == Some(&record.node))
             .ok_or_else(|| format!("{name} is not a built-in volume of node {}", settings.node_name))?;
-        if !moves::is_move_target(&object) && Move::of(&object).is_none() {
-            return Err(format!("{name} is not being moved"));
-        }
         Ok(Self { settings, object, record })
     }
 
+    /// Like [`Self::get`], but also fails unless the PV is the source or the target of a move.
+    pub async fn get_moving(settings: &'a Settings, client: &kube::Client, name: &str) -> Result<Self> {
+        let volume = Self::get(settings, client, name).await?;
+        if !moves::is_move_target(&volume.object) && Move::of(&volume.object).is_none() {
+            return Err(format!("{name} is not being moved"));
+        }
+        Ok(volume)
+    }
+
     /// Checks that this volume is the source of the move with the ID `run`, and that no pod uses it once it is paused.
+    /// The old copy of a finished move is a source for the recovery from a lost node.
     fn check_is_source(&self, run: &str) -> Result<Phase> {
         let state = Move::of(&self.object).and_then(std::result::Result::ok);
-        let state = state.filter(|it| it.run == run && matches!(it.phase, Phase::Copying | Phase::Paused));
+        let state = state.filter(|it| it.run == run && !matches!(it.phase, Phase::Switching | Phase::Aborting));
         let phase = state.ok_or(moves::TAKEN_OVER_MESSAGE)?.phase;
         if phase == Phase::Paused && layout::paths_in_use(&self.settings.pods_dir()).contains(&self.record.path) {
             return Err("a pod still uses the volume".to_owned());
@@ -112,9 +93,7 @@ impl<'a> Volume<'a> {
     /// Like [`Self::save_record`], and also checks that the node can copy, and measures the volume. Deleted volumes are
     /// purged if a directory needs their space in order to hold the `incoming` bytes and files.
     pub async fn prepare_move(&self, incoming: BytesAndInodes) -> Result<VolumeSpace> {
-        if !capacity::is_installed("rsync") {
-            return Err("rsync is missing; install the package rsync".to_owned());
-        }
+        capacity::require_program("rsync")?;
         self.save_record().await?;
         let (limits, record) = (Limits::of(self.settings), self.record.clone());
         let measure = move |view: PrivateMount| {
@@ -174,11 +153,11 @@ impl<'a> Volume<'a> {
     /// Prepares to serve the source's files.
     pub async fn send(&self, run: &str) -> Result<Copy> {
         self.check_is_source(run)?;
-        self.with_private_mount(false, Copy::sender).await
+        self.with_private_mount(false, |view| Ok(Copy::new(view, Program::Send))).await
     }
 
-    /// Prepares to write to the target of a move, in place of any earlier copy.
-    pub async fn receive(settings: &'a Settings, client: &kube::Client, name: &str, pass: Pass) -> Result<Copy> {
+    /// Returns the target of a move or a restore, with exclusive write access.
+    async fn get_target(settings: &'a Settings, client: &kube::Client, name: &str) -> Result<(Self, ReceiverGuard)> {
         // A pod's mount cancels the receiver, so one that registers later sees that the move has ended.
         let receiver = ReceiverGuard::preempt(name).await;
         let volume = Self::get(settings, client, name).await?;
@@ -187,12 +166,56 @@ impl<'a> Volume<'a> {
         {
             return Err(format!("{name} is not the target of a move"));
         }
+        Ok((volume, receiver))
+    }
+
+    /// Prepares to write to the target of a move, in place of any earlier copy.
+    pub async fn receive(settings: &'a Settings, client: &kube::Client, name: &str, pass: Pass) -> Result<Copy> {
+        let (volume, receiver) = Self::get_target(settings, client, name).await?;
         let start = move |view: PrivateMount| {
             if pass == Pass::Relink {
                 inventory::remove_hard_links(&view.data_dir()).map_err(path_error(&view.data_dir()))?;
             }
-            Ok(Copy::receiver(view, pass, receiver))
+            Ok(Copy::new(view, Program::Receive(pass, receiver)))
         };
         volume.with_private_mount(true, start).await
+    }
+
+    /// Empties the target of a restore, which an interrupted one may have filled, and prepares to write to it.
+    pub async fn restore(settings: &'a Settings, client: &kube::Client, name: &str) -> Result<Copy> {
+        capacity::require_program("restic")?;
+        let (volume, receiver) = Self::get_target(settings, client, name).await?;
+        let start = move |view: PrivateMount| {
+            let top = view.data_dir();
+            let emptied = top.read_dir().and_then(|mut all| all.try_for_each(|entry| remove_tree(&entry?.path())));
+            emptied.map_err(path_error(&top)).map(|()| Copy::new(view, Program::Restore(receiver)))
+        };
+        volume.with_private_mount(true, start).await
+    }
+
+    /// Measures the volume. Returns `None` if its data is missing.
+    pub async fn inspect(&self) -> Result<Option<Contents>> {
+        let (root, record) = (self.settings.root_dir.clone(), self.record.clone());
+        run_blocking(move || {
+            if !record.path.try_exists().map_err(path_error(&record.path))? {
+                return Ok(None);
+            }
+            let view = PrivateMount::new(&root, &record, false)?;
+            let scan = inventory::scan(&view.data_dir(), jiff::Timestamp::now(), |_, _, _| Ok(()));
+            Ok(Some(scan.map_err(path_error(&record.path))?.contents))
+        })
+        .await
+    }
+
+    /// Prepares to capture the volume. Fails for the stale copy of a move, whose backups would pass for current data.
+    pub async fn capture_source(&self) -> Result<Source> {
+        ["restic", "rsync"].into_iter().try_for_each(capacity::require_program)?;
+        let (limits, record, object) = (Limits::of(self.settings), self.record.clone(), Box::new(self.object.clone()));
+        run_blocking(move || {
+            private_mount::check_symlinks_are_blocked(&limits.root)?;
+            let record = records::Records(limits.root.clone()).merge_with_stored(record, &object)?;
+            Source::new(limits, record)
+        })
+        .await
     }
 }

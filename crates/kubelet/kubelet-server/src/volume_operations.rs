@@ -1,4 +1,4 @@
-//! `POST /localVolumes/PV_NAME/OPERATION`, which `volumes move` and restores call through the API server's node proxy.
+//! `POST /localVolumes/PV_NAME/OPERATION`, which moves, backups and restores call through the API server's node proxy.
 //!
 //! The method makes every operation need the permission to create `nodes/proxy`, like running a command in a pod.
 
@@ -6,15 +6,18 @@ use http::{HeaderValue, Method, Request, Response, StatusCode, header};
 use hyper::body::Incoming;
 use hyper_util::rt::TokioIo;
 use kubelet_common::object_cache::is_valid_name;
-use kubelet_config::settings::Settings;
-use kubelet_volumes::transfer::{Copy, Pass, Volume};
+use kubelet_pods::backup;
+use kubelet_pods::manager::Pods;
+use kubelet_volumes::transfer::{Copy, Pass, Volume, capture};
 use local_volumes::moves::PROTOCOL;
 
 use crate::body::{self, Body, not_found, text};
 use crate::request::Query;
+use crate::stats::StatsDeps;
 
 pub async fn serve(
-    settings: &Settings,
+    deps: &dyn StatsDeps,
+    pods: &Pods,
     client: Option<&kube::Client>,
     request: Request<Incoming>,
     name: &str,
@@ -25,11 +28,11 @@ pub async fn serve(
     }
     let Some(client) = client.filter(|_| is_valid_name(name)) else { return not_found() };
     let upgrades = request.headers().get(header::UPGRADE).is_some_and(|protocol| protocol == PROTOCOL);
-    if upgrades != matches!(operation, "send" | "receive") {
-        return text(StatusCode::BAD_REQUEST, format!("send and receive, and only they, upgrade to {PROTOCOL}"));
+    if upgrades != matches!(operation, "send" | "receive" | "backup" | "restore") {
+        return text(StatusCode::BAD_REQUEST, format!("only operations that copy data upgrade to {PROTOCOL}"));
     }
-    let query = Query::of(request.uri());
-    let (run, volume) = (query.get("run").unwrap_or_default(), Volume::get(settings, client, name));
+    let (settings, query) = (deps.settings(), Query::of(request.uri()));
+    let (run, volume) = (query.get("run").unwrap_or_default(), Volume::get_moving(settings, client, name));
     let incoming = ["bytes", "files"].map(|name| query.get(name).and_then(|it| it.parse().ok()).unwrap_or(0));
     let respond = async {
         Ok::<_, String>(match (operation, query.get("pass").and_then(Pass::parse)) {
@@ -44,6 +47,17 @@ pub async fn serve(
             ("finish", _) => body::json(&volume.await?.sync_and_digest_links().await?),
             ("send", _) => upgrade_and_copy(request, volume.await?.send(run).await?),
             ("receive", Some(pass)) => upgrade_and_copy(request, Volume::receive(settings, client, name, pass).await?),
+            ("inspect", _) => body::json(&Volume::get(settings, client, name).await?.inspect().await?),
+            ("capture", _) => {
+                let mut sources = Vec::new();
+                for name in query.all("with").iter().map(String::as_str).chain([name]).filter(|it| is_valid_name(it)) {
+                    sources.push(Volume::get(settings, client, name).await?.capture_source().await?);
+                }
+                let node = (settings, deps.cri(), deps.cgroups());
+                body::json(&backup::capture(node, pods, sources, query.all("busy")).await?)
+            }
+            ("backup", _) => upgrade_and_copy(request, capture::take(name)?),
+            ("restore", _) => upgrade_and_copy(request, Volume::restore(settings, client, name).await?),
             _ => not_found(),
         })
     };
