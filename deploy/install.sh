@@ -182,6 +182,11 @@ missing_packages() {
     [ -n "$(installed_cni_dir)" ] || printf ' containernetworking-plugins'
 }
 
+# missing_volume_tools: the same for moving and backing up volumes. A node runs without them.
+missing_volume_tools() {
+    for tool in rsync restic; do has "$tool" || printf ' %s' "$tool"; done
+}
+
 # advise PACKAGE: says where to get a package that the RHEL family's default repositories may lack.
 advise() {
     case "$1" in
@@ -190,6 +195,7 @@ advise() {
                 "(https://docs.docker.com/engine/install/rhel/), and remove \"cri\" from disabled_plugins in" \
                 "/etc/containerd/config.toml."
             ;;
+        restic) echo "On RHEL and its rebuilds, restic is in EPEL: run 'dnf install epel-release' first." ;;
         containernetworking-plugins)
             echo "RHEL 10 and its rebuilds do not ship the CNI plugins. Unpack a release from" \
                 "https://github.com/containernetworking/plugins/releases into /opt/cni/bin."
@@ -197,21 +203,27 @@ advise() {
     esac >&2
 }
 
-# shellcheck disable=SC2086 # $missing is a list of words.
-install_prerequisites() {
-    missing="$(missing_packages)"
-    [ -n "$missing" ] || return 0
-    echo "Installing prerequisites:$missing"
+# install_packages LIST: tries to install the packages in a list of words.
+# shellcheck disable=SC2086
+install_packages() {
     if has apt-get; then
-        apt-get -q update || true
-        DEBIAN_FRONTEND=noninteractive apt-get -qy -o DPkg::Lock::Timeout=120 --no-remove install $missing || true
+        DEBIAN_FRONTEND=noninteractive apt-get -qy -o DPkg::Lock::Timeout=120 --no-remove install $1 || true
     elif has dnf; then
         # dnf installs nothing if one package is unknown.
-        for package in $missing; do dnf -y install "$package" || true; done
+        for package in $1; do dnf -y install "$package" || true; done
     fi </dev/null 9<&-
-    missing="$(missing_packages)"
-    for package in $missing; do has apt-get || advise "$package"; done
+}
+
+install_prerequisites() {
+    missing="$(missing_packages)" tools="$(missing_volume_tools)"
+    [ -n "$missing$tools" ] || return 0
+    echo "Installing prerequisites:$missing$tools"
+    ! has apt-get || apt-get -q update </dev/null 9<&- || true
+    for list in "$missing" "$tools"; do [ -z "$list" ] || install_packages "$list"; done
+    missing="$(missing_packages)" tools="$(missing_volume_tools)"
+    for package in $missing $tools; do has apt-get || advise "$package"; done
     [ -z "$missing" ] || die "missing prerequisites:$missing. Install these packages, then run this command again"
+    [ -z "$tools" ] || echo "warning: this node's volumes cannot be backed up until you install:$tools" >&2
 }
 
 start_containerd() {

@@ -97,6 +97,13 @@ groups:
     annotations:
       summary: The last scheduled backup is over 25 hours old. Check the log of kube-backup.
       runbook_url: file:///usr/share/doc/coxswain/runbooks.md#a-backup-is-overdue
+  - alert: BackupFailed
+    expr: coxswain_backup_failed > 0
+    for: 15m
+    labels: {severity: critical}
+    annotations:
+      summary: The last scheduled backup failed for the cluster or a volume. Run kubeadm doctor.
+      runbook_url: file:///usr/share/doc/coxswain/runbooks.md#a-backup-is-overdue
 - name: coxswain-nodes
   rules:
   - alert: NodesNotReady

@@ -171,6 +171,18 @@ tests:
         runbook_url: file:///usr/share/doc/coxswain/runbooks.md#a-backup-is-overdue
 - interval: 1m
   input_series:
+  - {series: 'coxswain_backup_failed{instance="bad"}', values: '1+0x60'}
+  - {series: 'coxswain_backup_failed{instance="good"}', values: '1+0x10 0+0x50'}
+  alert_rule_test:
+  - alertname: BackupFailed
+    eval_time: 30m
+    exp_alerts:
+    - exp_labels: {severity: critical, instance: bad}
+      exp_annotations:
+        summary: The last scheduled backup failed for the cluster or a volume. Run kubeadm doctor.
+        runbook_url: file:///usr/share/doc/coxswain/runbooks.md#a-backup-is-overdue
+- interval: 1m
+  input_series:
   - {series: 'node_collector_unhealthy_nodes_in_zone{instance="bad"}', values: '1+0x60'}
   - {series: 'node_collector_unhealthy_nodes_in_zone{instance="good"}', values: '0+0x25 1+0x35'}
   alert_rule_test:

@@ -14,7 +14,7 @@ AutoReqProv: no
 Requires: glibc >= %{coxswain_glibc}, libgcc, systemd, iproute, iptables, nftables
 Requires: (containerd >= 1.6 or containerd.io >= 1.6 or cri-o)
 # RHEL 10 has no package of the CNI plugins. kubeadm checks that they are installed.
-Recommends: containernetworking-plugins, kmod, ca-certificates, e2fsprogs, rsync
+Recommends: containernetworking-plugins, kmod, ca-certificates, e2fsprogs, rsync, restic
 Suggests: nfs-utils
 Conflicts: kubeadm, kubelet
 

@@ -1,11 +1,12 @@
 //! Where kubeadm's backups are kept: their names and retention ([`series`]), the host's [`settings`], copies in
-//! [`s3`] with their [`encryption`], and their [`handover`] to another host. Nothing here reads the contents of a backup.
+//! [`s3`] with their [`encryption`], the cluster's own [`key`], and their [`handover`] to another host. Nothing here reads the contents of a backup.
 
 #![deny(missing_docs)]
 
 mod checksum;
 pub mod encryption;
 pub mod handover;
+pub mod key;
 mod listing;
 pub mod s3;
 #[cfg(test)]

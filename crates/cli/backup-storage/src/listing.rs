@@ -9,6 +9,8 @@ use roxmltree::{Document, Node};
 pub struct Page {
     /// The decoded object keys, in the order of the response.
     pub keys: Vec<String>,
+    /// The sizes of the same objects.
+    pub sizes: Vec<u64>,
     /// The query parameter that selects the next page, if there is one.
     pub next: Option<(&'static str, String)>,
 }
@@ -35,7 +37,8 @@ impl Page {
             }
             None => None,
         };
-        Ok(Self { keys, next })
+        let size = |object| child_text(object, "Size").and_then(|text| text.parse().ok()).unwrap_or(0);
+        Ok(Self { keys, sizes: children(root, "Contents").map(size).collect(), next })
     }
 }
 

@@ -2,6 +2,7 @@
 
 use std::fs::File;
 use std::io::Read;
+use std::ops::Range;
 use std::path::Path;
 use std::time::Duration;
 
@@ -66,22 +67,37 @@ impl Folder {
 
     /// Uploads a file, and reads it back to compare.
     pub fn put(&self, name: &str, file: &Path) -> anyhow::Result<()> {
-        let (key, md5) = (self.key(name), content_md5(File::open(file)?)?);
-        let mut action = self.bucket.put_object(Some(&self.credentials), &key);
-        // Object Lock requires a checksum. Not every provider implements the newer x-amz-checksum headers.
-        action.headers_mut().insert("content-md5", md5.as_str());
-        let request = self.agent.put(action.sign(SIGNATURE_LIFETIME).as_str()).header("content-md5", &md5);
-        // Without this header, a refusal would show as a connection reset during the upload.
-        let request = request.header("expect", "100-continue");
-        match check_response(request.send(File::open(file)?)) {
-            Ok(_) => ensure!(self.has_same_content(name, file)?, "{name} in S3 differs from the uploaded file"),
+        match self.upload(name, &content_md5(File::open(file)?)?, File::open(file)?) {
+            Ok(()) => ensure!(self.has_same_content(name, file)?, "{name} in S3 differs from the uploaded file"),
             // An earlier attempt stored the file, and a retention policy forbids overwriting it.
-            Err(error)
-                if error_response_of(&error).is_some_and(ErrorResponse::is_denied_by_policy)
-                    && self.has_same_content(name, file).unwrap_or(false) => {}
+            Err(error) if is_denied_by_policy(&error) && self.has_same_content(name, file).unwrap_or(false) => {}
             Err(error) => return Err(error.context(format!("cannot upload {name} to S3"))),
         }
         Ok(())
+    }
+
+    /// Uploads bytes, which the server checks against their checksum.
+    pub fn put_bytes(&self, name: &str, bytes: &[u8]) -> anyhow::Result<()> {
+        self.upload(name, &content_md5(bytes)?, bytes).with_context(|| format!("cannot upload {name} to S3"))
+    }
+
+    fn upload(&self, name: &str, md5: &str, body: impl ureq::AsSendBody) -> anyhow::Result<()> {
+        let key = self.key(name);
+        let mut action = self.bucket.put_object(Some(&self.credentials), &key);
+        // Object Lock requires a checksum. Not every provider implements the newer x-amz-checksum headers.
+        action.headers_mut().insert("content-md5", md5);
+        let request = self.agent.put(action.sign(SIGNATURE_LIFETIME).as_str()).header("content-md5", md5);
+        // Without this header, a refusal would show as a connection reset during the upload.
+        check_response(request.header("expect", "100-continue").send(body)).map(drop)
+    }
+
+    /// Downloads a range of bytes, which must not be empty.
+    pub fn get_range(&self, name: &str, range: Range<u64>) -> anyhow::Result<Vec<u8>> {
+        let url = self.bucket.get_object(Some(&self.credentials), &self.key(name)).sign(SIGNATURE_LIFETIME);
+        let request = self.agent.get(url.as_str()).header("range", format!("bytes={}-{}", range.start, range.end - 1));
+        let limit = range.end - range.start + 1;
+        let read = |mut response: Response<Body>| Ok(response.body_mut().with_config().limit(limit).read_to_vec()?);
+        check_response(request.call()).and_then(read).with_context(|| format!("cannot download {name} from S3"))
     }
 
     fn has_same_content(&self, name: &str, file: &Path) -> anyhow::Result<bool> {
@@ -95,7 +111,8 @@ impl Folder {
         Ok(response.with_context(|| format!("cannot download {name} from S3"))?.into_body().into_reader())
     }
 
-    pub(crate) fn delete(&self, name: &str) -> anyhow::Result<Response<Body>> {
+    /// Deletes an object.
+    pub fn delete(&self, name: &str) -> anyhow::Result<Response<Body>> {
         let url = self.bucket.delete_object(Some(&self.credentials), &self.key(name)).sign(SIGNATURE_LIFETIME);
         check_response(self.agent.delete(url.as_str()).call()).with_context(|| format!("cannot delete {name} from S3"))
     }
@@ -126,6 +143,11 @@ impl Folder {
 
     /// Lists the names that start with `start`.
     pub fn list(&self, start: &str) -> anyhow::Result<Vec<String>> {
+        Ok(self.list_with_sizes(start)?.into_iter().map(|(name, _)| name).collect())
+    }
+
+    /// Like [`Self::list`], with the size of each object.
+    pub fn list_with_sizes(&self, start: &str) -> anyhow::Result<Vec<(String, u64)>> {
         let (prefix, mut names, mut next) = (self.key(start), Vec::new(), None::<(&str, String)>);
         for _ in 0..MAX_PAGES {
             // ListObjectsV2 is a GET of the bucket. rusty-s3's action for it comes with a parser that we cannot use.
@@ -139,7 +161,8 @@ impl Folder {
             let response = self.agent.get(action.sign(SIGNATURE_LIFETIME).as_str()).call();
             let text = check_response(response).context("cannot list the S3 bucket")?.body_mut().read_to_string()?;
             let page = Page::parse(&text, &prefix).context("invalid S3 bucket listing")?;
-            names.extend(page.keys.iter().filter_map(|key| key.strip_prefix(&self.prefix)).map(str::to_owned));
+            let objects = page.keys.iter().zip(page.sizes);
+            names.extend(objects.filter_map(|(key, size)| Some((key.strip_prefix(&self.prefix)?.to_owned(), size))));
             next = page.next;
             if next.is_none() {
                 return Ok(names);
@@ -167,6 +190,11 @@ impl ErrorResponse {
             _ => false,
         }
     }
+}
+
+/// Whether a lock, a retention policy or a missing permission has forbidden a change.
+pub fn is_denied_by_policy(error: &anyhow::Error) -> bool {
+    error_response_of(error).is_some_and(ErrorResponse::is_denied_by_policy)
 }
 
 fn error_response_of(error: &anyhow::Error) -> Option<&ErrorResponse> {

@@ -41,8 +41,7 @@ pub struct S3 {
     pub(crate) secret_key: String,
     /// The age public keys that copies are encrypted for.
     pub recipients: Vec<String>,
-    /// How many copies to keep, if that differs from the number of local backups.
-    pub retention: Option<NonZeroUsize>,
+    pub(crate) retention: Option<NonZeroUsize>,
 }
 
 impl Settings {
@@ -79,6 +78,11 @@ impl Settings {
     /// Returns how many local backups to keep.
     pub fn retention(&self) -> usize {
         self.retention.map_or(DEFAULT_RETENTION, NonZeroUsize::get)
+    }
+
+    /// Returns how many copies to keep in S3 or on other nodes.
+    pub fn copy_retention(&self) -> usize {
+        self.s3.as_ref().and_then(|s3| s3.retention).map_or(self.retention(), NonZeroUsize::get)
     }
 
     /// Returns the age above which `kubeadm doctor` reports the last backup.

@@ -338,7 +338,7 @@ impl Cli {
                 let (api, backups) = (selector.load()?.api()?, namespace_restore::Backups::None);
                 let log: &mut dyn std::io::Write =
                     if matches!(output, Format::Text) { &mut std::io::stdout() } else { &mut std::io::stderr() };
-                output.print(&namespace_restore::run(&api, &options, backups, log)?, "")?;
+                output.print(&namespace_restore::run(&api, &options, backups, None, log)?, "")?;
             }
             Command::Why(why) => {
                 let report = why.run(&selector)?;

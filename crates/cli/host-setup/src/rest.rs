@@ -204,6 +204,12 @@ impl Api {
         self.send(Method::DELETE, path, "application/json", Some(&options)).map(drop)
     }
 
+    /// Like [`Self::delete_uid`], without a grace period.
+    pub fn delete_now(&self, path: &str, uid: &str) -> anyhow::Result<()> {
+        let options = serde_json::json!({"preconditions": {"uid": uid}, "gracePeriodSeconds": 0});
+        self.send(Method::DELETE, path, "application/json", Some(&options)).map(drop)
+    }
+
     /// Deletes the object at `path`, unless it has changed since it was read.
     pub fn delete_unchanged(&self, path: &str, object: &Value) -> anyhow::Result<()> {
         let options = serde_json::json!({"preconditions": {"resourceVersion": api::meta::resource_version(object)}});

@@ -75,7 +75,10 @@ impl Volume {
     pub fn describe_problem(&self) -> Option<String> {
         let (path, name, claim) = (self.host_path.display(), self.record.name(), &self.record.claim);
         match &*self.state {
-            MISSING => Some(format!("{path} is missing: mount its disk or restore it")),
+            MISSING => Some(format!(
+                "{path} is missing: mount its disk or restore it, with `kubeadm recover node {}`",
+                self.record.node
+            )),
             ORPHANED if self.record.was_moved_or_adopted() => Some(format!(
                 "{path} is orphaned, and may hold the newest data of PVC {claim}: run `kubeadm volumes adopt {name}`"
             )),

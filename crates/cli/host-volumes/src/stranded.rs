@@ -58,7 +58,7 @@ fn warn_or_refuse(found: anyhow::Result<(String, bool)>, node: &str, command: &s
         ),
         Ok((volumes, false)) => eprintln!(
             "warning: removing {node} strands these volumes; their data stays on its disk:\n  {volumes}\n{advice} after \
-             adding the node again under the same name."
+             adding the node again under the same name. If it is lost, `kubeadm recover node {node}` uses their backups."
         ),
         Err(error) => eprintln!("warning: failed to list the volumes of {node}: {error:#}"),
     }

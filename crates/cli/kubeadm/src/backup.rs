@@ -1,6 +1,7 @@
 //! Cluster backups. A backup is a tar file with a snapshot of the store, the keys that are needed to use it, the
 //! administrator's own files, and the configuration of the host that it was taken on.
 
+pub(crate) mod copies;
 pub(crate) mod handover;
 pub(crate) mod job;
 pub(crate) mod namespace;

@@ -4,6 +4,7 @@
 //! - [`probe`] starts pods, and tests DNS, a Service and the pod network from one of them.
 //! - [`cluster`] reports the faults that `coxswain why` finds in the cluster itself.
 
+mod backups;
 mod cluster;
 mod cni;
 mod credentials;
@@ -234,6 +235,8 @@ const CHECKS: &[Check] = &[
         crate::backup::schedule::check,
         "check `journalctl -u kube-backup`, then run `systemctl start kube-backup.timer kube-backup.service`",
     ),
+    check("BackupCopies", When::Running, backups::check_copies, "check `journalctl -u kube-backup`"),
+    check("BackupKey", When::Running, backups::check_key, "check `journalctl -u kube-backup`"),
     check(
         "VirtualIP",
         When::Running,

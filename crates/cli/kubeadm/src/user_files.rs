@@ -11,12 +11,13 @@ use crate::deferred;
 use crate::paths::{self, ETC, PKI};
 
 /// Directories with data or logs, which a symlink does not bring into a backup.
-const EXCLUDED_DIRS: [&str; 10] = [
+const EXCLUDED_DIRS: [&str; 11] = [
     "/dev",
     "/proc",
     "/sys",
     "/var/log",
     local_volumes::DEFAULT_PARENT,
+    local_volumes::backups::STORE_DIR,
     paths::BACKUPS,
     paths::KUBELET,
     paths::RELEASES,

@@ -7,16 +7,17 @@ use anyhow::{Context as _, anyhow, bail, ensure};
 use api::meta;
 use host_setup::rest::Api;
 use host_setup::{system, table};
+use host_volumes::backups::{Catalog, Config};
 use jiff::Timestamp;
 use serde_json::{Value, json};
 
-use crate::object::{Id, NAMESPACE, PVC, age_since};
+use crate::object::{Id, NAMESPACE, PVC, age_since, type_of};
 use crate::plan::{self, Action, Cluster, Plan, Step};
 use crate::progress::Log;
 use crate::request::{Options, namespace_name};
 use crate::saved::{self, Backup, Deletion, Origin, Saved};
 use crate::volumes::{State, Volume};
-use crate::{cluster, execute, history};
+use crate::{cluster, execute, history, volume_backups};
 
 const TERMINATION_TIMEOUT: Duration = Duration::from_secs(120);
 
@@ -35,13 +36,26 @@ pub enum Backups<'a> {
 /// # Errors
 /// Fails without changing anything if there is nothing to restore from, or if the user declines. Also fails, after
 /// restoring the rest, if an object could not be restored. The command can then be repeated.
-pub fn run(api: &Api, options: &Options, backups: Backups<'_>, out: &mut dyn Write) -> anyhow::Result<Value> {
+pub fn run(
+    api: &Api,
+    options: &Options,
+    backups: Backups<'_>,
+    volume_backups: Option<&Config>,
+    out: &mut dyn Write,
+) -> anyhow::Result<Value> {
     let log = &mut Log(out);
     check_target(api, options, log)?;
+    let time = if let Backups::Named(backup) = &backups { Some(backup.time) } else { None };
     let (mut saved, unreadable) = find_saved(api, options, backups, log)?;
-    let volumes = cluster::volumes(api, &saved, options, log)?;
+    let mut volumes = cluster::volumes(api, &saved, options, log)?;
     if saved.is_empty() {
         saved.push(claim_from_volume(&volumes, options)?);
+    }
+    let has_claims = saved.iter().any(|saved| type_of(&saved.object) == PVC);
+    let catalog = volume_backups.filter(|_| has_claims).map(|config| Catalog::read(api, config)).transpose()?;
+    if let Some(catalog) = &catalog {
+        catalog.warn_of_unavailable_stores(&[]);
+        volumes.extend(volume_backups::find(catalog, &saved, options, time)?);
     }
     let cluster = cluster::read(api, &saved, volumes, options)?;
     let mut plan = plan::plan(saved, &cluster, options);
@@ -53,7 +67,7 @@ pub fn run(api: &Api, options: &Options, backups: Backups<'_>, out: &mut dyn Wri
     let has_changes = plan.steps.iter().any(|step| changes_something(step, &cluster));
     if has_changes && !options.dry_run {
         ensure!(options.force || system::confirm(std::io::stderr(), "Restore?")?, "nothing was restored");
-        missing.extend(execute::run(api, &plan, &cluster, options, log)?);
+        missing.extend(execute::run(api, &plan, &cluster, catalog.as_ref(), options, log)?);
     }
     let mut missing = Vec::from_iter(missing.iter().map(|id| inspect::escape(&id.to_string())));
     missing.extend((!unreadable.is_empty()).then(|| format!("{} unreadable objects", unreadable.len())));

@@ -6,6 +6,7 @@ use std::time::Duration;
 use anyhow::{Context as _, bail, ensure};
 use api::meta;
 use host_setup::rest::{Api, each};
+use host_volumes::backups::Catalog;
 use host_volumes::deleted;
 use serde_json::{Value, json};
 
@@ -29,6 +30,7 @@ const PATCH_ATTEMPTS: usize = 5;
 struct Executor<'a> {
     api: &'a Api,
     cluster: &'a Cluster,
+    catalog: Option<&'a Catalog>,
     options: &'a Options,
     /// The objects that the plan restores, now or once they are no longer blocked.
     planned: BTreeSet<&'a Id>,
@@ -58,10 +60,17 @@ fn resource<'a>(cluster: &'a Cluster, step: &Step) -> anyhow::Result<&'a Resourc
 }
 
 /// Returns the objects that failed. Fails at once if the API server is unreachable.
-pub fn run(api: &Api, plan: &Plan, cluster: &Cluster, options: &Options, log: &mut Log<'_>) -> anyhow::Result<Vec<Id>> {
+pub fn run(
+    api: &Api,
+    plan: &Plan,
+    cluster: &Cluster,
+    catalog: Option<&Catalog>,
+    options: &Options,
+    log: &mut Log<'_>,
+) -> anyhow::Result<Vec<Id>> {
     let steps = || plan.steps.iter().filter(|step| matches!(step.action, Action::Create | Action::Keep));
     let planned = plan.steps.iter().filter(|step| step.action != Action::Skip).map(|step| &step.id).collect();
-    let mut executor = Executor { api, cluster, options, planned, uids: BTreeMap::new() };
+    let mut executor = Executor { api, cluster, catalog, options, planned, uids: BTreeMap::new() };
     let (mut failed, mut pending) = (Vec::new(), Vec::new());
     for step in steps() {
         match executor.restore(step, &failed, log) {
@@ -97,7 +106,7 @@ impl Executor<'_> {
     /// Returns the object as it is in the cluster afterwards.
     fn restore(&self, step: &Step, failed: &[Id], log: &mut Log<'_>) -> anyhow::Result<Value> {
         if let Some(volume) = &step.volume {
-            self.reserve(volume, &step.id.name)?;
+            self.reserve(volume, step)?;
         }
         if let Some(live) = self.cluster.existing.get(&step.id).filter(|_| step.action == Action::Keep) {
             if let Some(volume) = &step.volume {
@@ -134,10 +143,14 @@ impl Executor<'_> {
         Ok(object)
     }
 
-    /// Makes a volume's PV exist, and bind to no other PVC than `claim`.
-    fn reserve(&self, volume: &Volume, claim: &str) -> anyhow::Result<()> {
-        let (namespace, all) = (self.options.target(), "/api/v1/persistentvolumes");
+    /// Makes a volume's PV exist, and bind to no other PVC than that of `step`.
+    fn reserve(&self, volume: &Volume, step: &Step) -> anyhow::Result<()> {
+        let (namespace, claim, all) = (self.options.target(), &step.id.name, "/api/v1/persistentvolumes");
         match &volume.state {
+            State::Backup { backup, node } => {
+                let catalog = self.catalog.context("this cluster has no volume backups")?;
+                return catalog.restore_for_claim(self.api, backup, node, &codec::from_value(&step.manifest)?);
+            }
             State::Kept(kept) => self.api.post(all, &deleted::undelete(self.api, kept, namespace, claim)?),
             State::Released(version) | State::Available(version) => {
                 let reference = json!({"namespace": namespace, "name": claim, "uid": null, "resourceVersion": null});

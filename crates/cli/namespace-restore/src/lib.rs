@@ -14,6 +14,7 @@ mod plan;
 mod progress;
 mod request;
 mod saved;
+mod volume_backups;
 mod volumes;
 
 pub use self::command::{Backups, run};

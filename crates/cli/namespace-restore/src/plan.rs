@@ -170,7 +170,8 @@ fn with_volume(mut step: Step, live: Option<&Value>, cluster: &Cluster, options:
     };
     let bound = live.map(|live| text(&live["spec"]["volumeName"]));
     let is_gone = |name: &str| !name.is_empty() && cluster.volumes.iter().all(|volume| volume.name != name);
-    match (volumes::choose(&cluster.volumes, &wanted), bound) {
+    let backup = || volumes::choose_backup(&cluster.volumes, &wanted).filter(|_| live.is_none());
+    match (volumes::choose(&cluster.volumes, &wanted).or_else(|reason| backup().ok_or(reason)), bound) {
         // An existing PVC may be waiting for this volume, for example if it was applied from the history.
         (Ok(volume), _) if bound.is_none_or(|bound| bound == volume.name) => {
             manifest::set_volume(&mut step.manifest, Some((&volume.name, &volume.class)));

@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use api::meta;
+use host_volumes::backups::Backup;
 use host_volumes::deleted::Kept;
 use jiff::Timestamp;
 use local_volumes::Record;
@@ -23,8 +24,13 @@ pub enum State {
     Deleting {
         is_built_in: bool,
     },
-    /// The old or the unfinished copy of a move.
+    /// The old or the unfinished copy of a move, or an unfinished restore.
     Stale,
+    /// The volume does not exist yet. It would be restored from a backup, on this node.
+    Backup {
+        backup: Box<Backup>,
+        node: String,
+    },
 }
 
 #[derive(Clone, Debug)]
@@ -57,7 +63,8 @@ impl Volume {
         let is_released = matches!(text(&pv["status"]["phase"]), "Released" | "Failed")
             || (claim_namespace == namespace && !claim_uids.contains(uid));
         let version = meta::resource_version(pv).to_owned();
-        let state = if record.as_ref().is_some_and(|record| record.moved_to.is_some() || record.is_partial()) {
+        let is_unfinished = codec::from_value(pv).is_ok_and(|pv| host_volumes::backups::is_unfinished_restore(&pv));
+        let state = if is_unfinished || record.as_ref().is_some_and(|it| it.moved_to.is_some() || it.is_partial()) {
             State::Stale
         } else if !uid.is_empty() && !is_released {
             State::InUse
@@ -91,6 +98,11 @@ impl Volume {
                 format!("volume {} ({size} on {}, deleted{age})", self.name, kept.node)
             }
             State::Released(_) => format!("volume {} (released{age})", self.name),
+            State::Backup { backup, node } => {
+                let (record, kind) = (&backup.record, if backup.record.is_consistent() { "" } else { "INCONSISTENT " });
+                let size = local_volumes::format_bytes(record.bytes);
+                format!("{kind}backup {} ({size}, taken{age}) on {node}", record.name())
+            }
             _ => format!("volume {}", self.name),
         }
     }
@@ -124,13 +136,22 @@ pub fn choose<'a>(volumes: &'a [Volume], wanted: &Wanted<'_>) -> Result<&'a Volu
     match volume.state {
         State::Kept(_) => Ok(volume),
         State::Released(_) | State::Available(_) if is_own(volume) => Ok(volume),
-        State::Released(_) | State::Available(_) | State::InUse => {
-            Err(format!("its volume {name} belongs to PVC {}", volume.claim))
+        State::Released(_) | State::Available(_) | State::InUse | State::Backup { .. } => {
+            let reserved = successor().filter(|it| matches!(it.state, State::Available(_)));
+            reserved.ok_or_else(|| format!("its volume {name} belongs to PVC {}", volume.claim))
         }
         State::Deleting { is_built_in: true } => Err(format!("its volume {name} waits for its node; try again later")),
         State::Deleting { is_built_in: false } => Err(format!("its volume {name} is being deleted")),
         State::Stale => successor().ok_or_else(|| format!("its volume {name} was moved, and the new one is not free")),
     }
+}
+
+/// Returns the backup for a PVC that [`choose`] has found no volume for, unless a node is about to keep that volume.
+pub fn choose_backup<'a>(volumes: &'a [Volume], wanted: &Wanted<'_>) -> Option<&'a Volume> {
+    let is_pending =
+        |it: &Volume| it.name == wanted.volume && matches!(it.state, State::Deleting { is_built_in: true });
+    let backup = volumes.iter().find(|it| matches!(it.state, State::Backup { .. }) && it.claim == wanted.claims[0]);
+    backup.filter(|_| !volumes.iter().any(is_pending))
 }
 
 #[cfg(test)]

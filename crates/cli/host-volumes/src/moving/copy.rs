@@ -3,24 +3,19 @@
 //! All data is compared by checksum while the pods still run. After they are stopped, only the files that have changed
 //! since are compared again, and then the metadata of the whole tree.
 
-use std::io::{IsTerminal as _, Write as _};
-use std::time::{Duration, Instant};
-
 use anyhow::{bail, ensure};
 use local_volumes::format_bytes;
 use local_volumes::moves::{Progress, VolumeSpace};
 
-use super::kubelets::{CopyEndpoint, Kubelets};
-use super::objects::{print_progress, step_finished};
 use super::state::Job;
+use crate::kubelets::{CopyEndpoint, Kubelets};
+use crate::objects::{end_progress, print_progress, progress_printer, step_finished};
 
 /// rsync's exit codes for files that changed or vanished while it read them.
 const PARTIAL: i32 = 23;
 const VANISHED: i32 = 24;
 /// How often a pass is tried until it finds no difference.
 const ATTEMPTS: usize = 3;
-/// The interval between progress lines, if the output is not a terminal.
-const LOG_INTERVAL: Duration = Duration::from_secs(10);
 
 /// Creates the target, and checks that the data fits.
 pub fn prepare_target(kubelets: &Kubelets, job: &Job<'_>) -> anyhow::Result<()> {
@@ -59,28 +54,31 @@ fn measure_source(kubelets: &Kubelets, job: &Job<'_>) -> anyhow::Result<u64> {
 
 /// Runs one pass, and shows its progress towards `total` bytes.
 fn pass(kubelets: &Kubelets, job: &Job<'_>, kind: &str, list: &[u8], total: Option<u64>) -> anyhow::Result<Progress> {
-    let (is_terminal, mut shown) = (std::io::stderr().is_terminal(), Instant::now());
-    let show = |progress: &Progress| {
-        let of = total.map(|total| format!(" of {}", format_bytes(total.max(progress.bytes)))).unwrap_or_default();
-        let line = format!("  {}{of} copied", format_bytes(progress.bytes));
-        if is_terminal {
-            let _ = write!(std::io::stderr(), "\r\x1b[K{line}");
-        } else if shown.elapsed() >= LOG_INTERVAL {
-            shown = Instant::now();
-            print_progress(&line);
-        }
-    };
     let source = CopyEndpoint {
         node: job.source_node(),
         volume: job.source_name(),
         operation: format!("send?run={}", job.state.run),
     };
+    pass_from(kubelets, &source, job, kind, list, total)
+}
+
+fn pass_from(
+    kubelets: &Kubelets,
+    source: &CopyEndpoint<'_>,
+    job: &Job<'_>,
+    kind: &str,
+    list: &[u8],
+    total: Option<u64>,
+) -> anyhow::Result<Progress> {
+    let mut print = progress_printer();
+    let show = |progress: &Progress| {
+        let of = total.map(|total| format!(" of {}", format_bytes(total.max(progress.bytes)))).unwrap_or_default();
+        print(&format!("  {}{of} copied", format_bytes(progress.bytes)));
+    };
     let target =
         CopyEndpoint { node: &job.state.node, volume: &job.state.target, operation: format!("receive?pass={kind}") };
-    let result = kubelets.copy(&source, &target, list, show);
-    if is_terminal {
-        let _ = write!(std::io::stderr(), "\r\x1b[K");
-    }
+    let result = kubelets.copy(source, &target, list, show);
+    end_progress();
     step_finished("copy");
     result
 }
@@ -96,6 +94,13 @@ fn check_exit_code(progress: Progress, tolerated: &[i32]) -> anyhow::Result<Prog
         String::from_iter(progress.messages.iter().map(|line| format!("\n  {}", line.replace(char::is_control, "?"))));
     ensure!(code == 0 || tolerated.contains(&code), "rsync failed with exit code {code}{messages}");
     Ok(progress)
+}
+
+/// Fills the target from `old`, the stale copy that the move with the ID `run` has left on a node.
+pub fn from_old_copy(kubelets: &Kubelets, job: &Job<'_>, (node, old): (&str, &str), run: &str) -> anyhow::Result<()> {
+    let source = CopyEndpoint { node, volume: old, operation: format!("send?run={run}") };
+    check_exit_code(pass_from(kubelets, &source, job, "quick", &[], None)?, &[])?;
+    kubelets.call::<u64>(&job.state.node, &job.state.target, "finish").map(drop)
 }
 
 /// Copies the volume while its pods run. Returns whether all files that stay unchanged from now on are verified.

@@ -7,6 +7,7 @@ use host_setup::rest::{Api, each};
 use serde_json::Value;
 
 use super::pods;
+use crate::objects;
 
 /// The API path and resource of each kind of object that has a pod, and the pod's place in it.
 const WORKLOAD_KINDS: [(&str, &str, &str); 4] = [
@@ -39,7 +40,7 @@ pub fn pvcs_sharing_pods(api: &Api, key: &str) -> anyhow::Result<BTreeSet<String
 
 /// Returns the PVC names of each pod of an object. A StatefulSet has a pod for every ordinal among the `existing` PVCs.
 fn pvc_names_per_pod(object: &Value, place: &str, existing: &[String]) -> Vec<Vec<String>> {
-    let named = Vec::from_iter(object.pointer(place).into_iter().flat_map(pods::claim_names).map(str::to_owned));
+    let named = Vec::from_iter(object.pointer(place).into_iter().flat_map(objects::claim_names).map(str::to_owned));
     let templates = each(&object["spec"]["volumeClaimTemplates"]);
     let prefixes = Vec::from_iter(templates.map(|it| format!("{}-{}-", meta::name(it), meta::name(object))));
     let ordinal = |name: &String| prefixes.iter().find_map(|it| name.strip_prefix(it)?.parse::<u32>().ok());

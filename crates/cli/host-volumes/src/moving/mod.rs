@@ -5,13 +5,12 @@
 
 mod copy;
 mod groups;
-mod kubelets;
 mod manifests;
-mod objects;
 mod placement;
 mod pods;
 mod preflight;
 mod quota;
+pub mod recovery;
 mod state;
 mod switch;
 
@@ -24,9 +23,9 @@ use host_setup::rest::Api;
 use local_volumes::moves::{Move, Phase, TAKEN_OVER_MESSAGE};
 use serde_json::{Value, json};
 
-use self::kubelets::Kubelets;
-use self::objects::print_progress;
 use self::state::Job;
+use crate::kubelets::Kubelets;
+use crate::objects::print_progress;
 
 const UNFINISHED_MOVE_ADVICE: &str =
     "the copy is verified, and pods wait until the cluster or another run of the command finishes the move";
@@ -89,6 +88,7 @@ pub fn run(api: &Api, options: &Options) -> anyhow::Result<(Value, String)> {
         None => BTreeSet::from_iter(options.claims.iter().cloned()),
     };
     let kubelets = Kubelets::new(api)?;
+    kubelets.catch_signals()?;
     let mut mover = Mover { api, options, kubelets: &kubelets, named: &named, results: Vec::new() };
     let (mut left, mut failures) = (named.clone(), Vec::new());
     while let Some(key) = left.pop_first() {
@@ -210,15 +210,12 @@ impl<'a> Mover<'a> {
         pods::stop(self.api, self.options, &keys, || self.kubelets.check_interrupt())?;
         jobs.iter().zip(verified).try_for_each(|(job, verified)| copy::final_pass(self.kubelets, job, verified))?;
         self.kubelets.check_interrupt()?;
-        if let [leader, others @ ..] = jobs {
-            others.iter_mut().try_for_each(|job| job.commit_with_leader(leader.source_name()))?;
-        }
-        jobs.iter_mut().try_for_each(Job::commit)?;
-        Ok(paused)
+        state::commit_together(jobs).map(|()| paused)
     }
 
     fn finish_move(&mut self, job: &mut Job<'a>) -> anyhow::Result<()> {
-        let finished = switch::run(job).and_then(|()| job.retire_source(self.options.delete_source));
+        let switched = switch::mark_source_stale(job).and_then(|()| switch::run(job));
+        let finished = switched.and_then(|()| job.retire_source(self.options.delete_source));
         finished.context(UNFINISHED_MOVE_ADVICE)?;
         let policy = r#"'{"spec":{"persistentVolumeReclaimPolicy":"Delete"}}'"#;
         let mut note = match self.options.delete_source {

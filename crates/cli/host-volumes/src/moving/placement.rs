@@ -11,29 +11,37 @@ use scheduling::profile::ProfileConfig;
 use scheduling::{NodeInfo, PodInfo, Profile, Snapshot};
 use serde_json::Value;
 
-use super::objects::{self, decode};
 use super::pods;
+use crate::objects::{self, decode};
 
 /// Plugins whose inputs the snapshot lacks.
 const SKIPPED_PLUGINS: [&str; 3] = ["DefaultPreemption", "DynamicResources", "NodeVolumeLimits"];
 
 /// Returns, by node name, why one of `users` could not run there. `moving` are the PVCs that would be on that node.
+/// `planned` are pods that are about to run on the named nodes.
 pub fn unfit_nodes(
     api: &Api,
     nodes: &[Node],
     users: &[Value],
     moving: &BTreeSet<String>,
+    planned: &[(String, Value)],
 ) -> anyhow::Result<BTreeMap<String, String>> {
     let mut found = BTreeMap::new();
     if users.is_empty() {
         return Ok(found);
     }
     let (mut snapshot, mut config) = (snapshot(api, nodes, users)?, ProfileConfig::default());
+    for (node, pod) in planned {
+        let mut pod: k8s_openapi::api::core::v1::Pod = decode(pod)?;
+        // The snapshot has the same pod on its old node.
+        pod.metadata.uid = pod.metadata.uid.map(|uid| uid + "-planned");
+        snapshot.add_pod(node, Arc::new(PodInfo::new(&pod)));
+    }
     config.multi_point.disabled = SKIPPED_PLUGINS.map(str::to_owned).into();
     let profile = Profile::new(&config)?;
     for user in users {
         let (mut pod, mut staying) = (PodInfo::new(&decode(user)?), Vec::new());
-        for key in pods::claims(user).filter(|key| !moving.contains(key)) {
+        for key in objects::claims(user).filter(|key| !moving.contains(key)) {
             let Some((claim, volume)) = objects::bound_pvc_and_pv(api, &key)? else { continue };
             let name: Box<str> = claim.metadata.name.as_deref().unwrap_or_default().into();
             snapshot.storage.volumes.insert(api::volumes::volume_name(&claim).into(), Arc::new(volume));

@@ -10,20 +10,10 @@ use host_setup::rest::{Api, each, has_condition};
 use serde_json::{Value, json};
 
 use super::Options;
-use super::objects::{self, print_progress, step_finished};
+use crate::objects::{self, claims, print_progress, step_finished};
 
 /// How long a pod may take to disappear after its grace period.
 const STOP_TIMEOUT: Duration = Duration::from_secs(120);
-
-/// Returns the PVCs that a pod or a template names. Those of its ephemeral volumes end with the pod.
-pub fn claim_names(pod: &Value) -> impl Iterator<Item = &str> {
-    each(&pod["spec"]["volumes"]).filter_map(|it| it["persistentVolumeClaim"]["claimName"].as_str())
-}
-
-/// Like [`claim_names`], as `NAMESPACE/NAME`.
-pub fn claims(pod: &Value) -> impl Iterator<Item = String> {
-    claim_names(pod).map(|name| format!("{}/{name}", meta::namespace(pod)))
-}
 
 pub fn is_finished(pod: &Value) -> bool {
     matches!(pod["status"]["phase"].as_str(), Some("Succeeded" | "Failed"))
@@ -37,7 +27,7 @@ pub fn key(pod: &Value) -> String {
     format!("{}/{}", meta::namespace(pod), meta::name(pod))
 }
 
-fn path(pod: &Value) -> String {
+pub fn path(pod: &Value) -> String {
     format!("/api/v1/namespaces/{}/pods/{}", meta::namespace(pod), meta::name(pod))
 }
 

@@ -13,10 +13,10 @@ use local_volumes::moves::{self, Move, Phase};
 use local_volumes::{node_name, parent_directory};
 use serde_json::json;
 
-use super::objects::{self, claim_key, claim_path, print_progress};
 use super::state::Job;
 use super::{Options, manifests, placement, pods, quota};
 use crate::inventory::PV_API_PATH;
+use crate::objects::{self, claim_key, claim_path, is_ephemeral, print_progress};
 
 const PVC_PROTECTION_FINALIZER: &str = "kubernetes.io/pvc-protection";
 
@@ -45,21 +45,17 @@ pub fn claims_on(api: &Api, node: &str, aborts: bool) -> anyhow::Result<BTreeSet
     Ok(keys)
 }
 
-fn is_ephemeral(claim: &PersistentVolumeClaim) -> bool {
-    claim.metadata.owner_references.iter().flatten().any(|owner| owner.kind == "Pod" && owner.controller == Some(true))
-}
-
 /// A PVC of a group, and its planned move. The node in `state` is set last.
-struct PlannedMove {
-    key: String,
-    claim: PersistentVolumeClaim,
-    source: PersistentVolume,
-    state: Move,
+pub struct PlannedMove {
+    pub key: String,
+    pub claim: PersistentVolumeClaim,
+    pub source: PersistentVolume,
+    pub state: Move,
     is_resumed: bool,
 }
 
 impl PlannedMove {
-    fn new(
+    pub fn new(
         key: &str,
         claim: PersistentVolumeClaim,
         source: PersistentVolume,
@@ -151,9 +147,15 @@ pub fn plan_moves<'a>(
     }
     let keys = BTreeSet::from_iter(members.iter().map(|member| member.key.clone()));
     let (users, nodes) = (pods::pods_using(api, &keys)?, objects::list::<Node>(api, "/api/v1/nodes")?);
-    let classes = members.iter().map(|member| check_member(api, member, &nodes)).collect::<anyhow::Result<Vec<_>>>()?;
+    for source in members.iter().map(PlannedMove::node) {
+        find_node(&nodes, source)
+            .and_then(storage_report)
+            .with_context(|| format!("cannot read from node {source}"))?;
+    }
+    let classes = members.iter().map(|member| check_member(api, member)).collect::<anyhow::Result<Vec<_>>>()?;
     let leaves = members.iter().any(|member| Some(member.node()) != node.as_deref());
-    let unfit_nodes = placement::unfit_nodes(api, &nodes, if leaves && !options.force { &users } else { &[] }, &keys)?;
+    let unfit_nodes =
+        placement::unfit_nodes(api, &nodes, if leaves && !options.force { &users } else { &[] }, &keys, &[])?;
     let volumes = objects::list::<PersistentVolume>(api, PV_API_PATH)?;
     let room = |candidate: &Node| {
         let name = candidate.metadata.name.as_deref().unwrap_or_default();
@@ -192,7 +194,7 @@ fn find_node<'a>(nodes: &'a [Node], name: &str) -> anyhow::Result<&'a Node> {
 }
 
 /// Returns the schedulable node with the most free space.
-fn choose_node<'a>(
+pub fn choose_node<'a>(
     nodes: &'a [Node],
     except: Option<&str>,
     room: impl Fn(&Node) -> anyhow::Result<u64>,
@@ -218,7 +220,7 @@ fn storage_report(node: &Node) -> anyhow::Result<Report> {
 }
 
 /// Checks that the size-limited volumes fit, and returns the node's free space for the first PVC, if that is known.
-fn check_free_space(
+pub fn check_free_space(
     node: &Node,
     members: &[PlannedMove],
     classes: &[StorageClass],
@@ -245,16 +247,14 @@ fn check_free_space(
     })
 }
 
-/// Checks a PVC and its current node, and returns its new class.
-fn check_member(api: &Api, member: &PlannedMove, nodes: &[Node]) -> anyhow::Result<StorageClass> {
+/// Checks that a PVC can be recreated, and returns its new class.
+pub fn check_member(api: &Api, member: &PlannedMove) -> anyhow::Result<StorageClass> {
     let (key, metadata, name) = (&member.key, &member.claim.metadata, &member.state.class);
     ensure!(metadata.deletion_timestamp.is_none(), "PVC {key} is being deleted");
     ensure!(!is_ephemeral(&member.claim), "PVC {key} is an ephemeral volume, which ends with its pod");
     if let Some(other) = metadata.finalizers.iter().flatten().find(|it| *it != PVC_PROTECTION_FINALIZER) {
         bail!("PVC {key} must be recreated, but has the finalizer {other}");
     }
-    let source = find_node(nodes, member.node()).and_then(storage_report);
-    source.with_context(|| format!("cannot read from node {}", member.node()))?;
     ensure!(!name.is_empty(), "PVC {key} has no StorageClass; pass --to-class");
     let class = objects::find::<StorageClass>(api, &format!("/apis/storage.k8s.io/v1/storageclasses/{name}"))?;
     let class = class.with_context(|| format!("StorageClass {name} not found"))?;
@@ -273,7 +273,7 @@ fn check_quotas(api: &Api, members: &[PlannedMove]) -> anyhow::Result<()> {
 }
 
 /// Tries to create the new objects in a dry run. If admission refused the PVC later, its pods would stay paused.
-fn check_admission(api: &Api, member: &PlannedMove, target: &PersistentVolume) -> anyhow::Result<()> {
+pub fn check_admission(api: &Api, member: &PlannedMove, target: &PersistentVolume) -> anyhow::Result<()> {
     let (path, state) = (claim_path(&member.key), &member.state);
     let claim = manifests::replacement_pvc(&json!(member.claim), state);
     // The old PVC has the same name, and still counts against quotas.

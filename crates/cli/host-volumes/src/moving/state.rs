@@ -11,8 +11,8 @@ use local_volumes::moves::{self, DEADLINE, MOVE, Move, Phase, TAKEN_OVER_MESSAGE
 use serde_json::{Value, json};
 
 use super::manifests;
-use super::objects::{self, claim_key, claim_path, decode, find, step_finished, volume_path};
 use crate::inventory::PV_API_PATH;
+use crate::objects::{self, claim_key, claim_path, decode, find, step_finished, volume_path};
 
 /// How long the controller manager may take to act.
 const CONTROLLER_TIMEOUT: Duration = Duration::from_secs(60);
@@ -86,6 +86,14 @@ pub fn with_heartbeat<T>(api: &Api, sources: &[String], work: impl FnOnce() -> T
         let _running = running;
         work()
     })
+}
+
+/// Commits the moves of a group, so that all of them are finished if the first is.
+pub fn commit_together(jobs: &mut [Job<'_>]) -> anyhow::Result<()> {
+    if let [leader, others @ ..] = jobs {
+        others.iter_mut().try_for_each(|job| job.commit_with_leader(leader.source_name()))?;
+    }
+    jobs.iter_mut().try_for_each(Job::commit)
 }
 
 pub fn is_conflict(error: &anyhow::Error) -> bool {
@@ -165,7 +173,7 @@ impl Job<'_> {
     }
 
     /// Marks this copy as verified, and makes it commit when the move of the source PV `leader` does.
-    pub fn commit_with_leader(&mut self, leader: &str) -> anyhow::Result<()> {
+    fn commit_with_leader(&mut self, leader: &str) -> anyhow::Result<()> {
         let mut state = self.verified_state()?;
         state.follows = Some(leader.to_owned());
         self.write_state(Some(state), &json!({}))

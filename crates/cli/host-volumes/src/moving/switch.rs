@@ -8,9 +8,9 @@ use local_volumes::moves::MOVE_SOURCE_ANNOTATION;
 use local_volumes::switch::{ACCEPTED, Step, next};
 use serde_json::json;
 
-use super::objects::{self, claim_path, print_progress, step_finished, volume_path};
 use super::pods;
 use super::state::{self, Job};
+use crate::objects::{self, claim_path, print_progress, step_finished, volume_path};
 
 /// Long enough for an API server to restart, and for a ResourceQuota to notice the deleted PVC.
 const TIMEOUT: Duration = Duration::from_secs(90);
@@ -20,7 +20,6 @@ const MAX_DELETIONS: usize = 5;
 /// Takes a job from `Switching` to the point where pods can use the target.
 pub fn run(job: &Job<'_>) -> anyhow::Result<()> {
     print_progress(&format!("{}: replacing the PVC", job.key));
-    mark_source_stale(job)?;
     let (mut last_error, mut deletions) = (None, 0);
     let switched = objects::wait(TIMEOUT, "the new PVC to be bound", || {
         loop {
@@ -47,7 +46,7 @@ pub fn run(job: &Job<'_>) -> anyhow::Result<()> {
 }
 
 /// Makes the source's node record that its copy is stale, so that no restore can start pods on it.
-fn mark_source_stale(job: &Job<'_>) -> anyhow::Result<()> {
+pub fn mark_source_stale(job: &Job<'_>) -> anyhow::Result<()> {
     let (node, volume, mut last_error) = (job.source_node(), job.source_name(), None);
     let is_gone = |path: &str| job.api.find(path).is_ok_and(|found| found.is_none());
     let recorded = objects::wait(TIMEOUT, &format!("node {node} to record that its copy is stale"), || {

@@ -22,7 +22,7 @@ pub const SERVICE: &str = "kube-backup.service";
 const TIMER: &str = "kube-backup.timer";
 const TIMER_ENABLED_LINK: &str = "/etc/systemd/system/timers.target.wants/kube-backup.timer";
 /// Tells control-plane nodes that join or are restored whether to enable the timer. Without it they do.
-const DEFAULT_CONFIG_MAP: &str = "kubeadm-backups";
+pub const DEFAULT_CONFIG_MAP: &str = "kubeadm-backups";
 /// How long a command waits for kube-certs to cache the cluster's epoch, and then for the first backup.
 const EPOCH_TIMEOUT: Duration = Duration::from_secs(30);
 const FIRST_BACKUP_TIMEOUT: &str = "2m";
@@ -83,7 +83,7 @@ pub fn disable() -> anyhow::Result<()> {
     Ok(())
 }
 
-fn enabled_since() -> Option<Timestamp> {
+pub fn enabled_since() -> Option<Timestamp> {
     Path::new(TIMER_ENABLED_LINK).symlink_metadata().ok()?.modified().ok()?.try_into().ok()
 }
 
@@ -99,6 +99,12 @@ pub struct Status {
     pub last_success: Option<Timestamp>,
     /// Why the last run failed, if it did.
     pub error: Option<String>,
+    /// Where the last copy off this host went: `S3` or `node NAME`.
+    pub copy: String,
+    /// Why the last backup has no such copy.
+    pub copy_problem: Option<String>,
+    /// Whether a volume that used to get backups got none, although nothing failed.
+    pub has_late_volumes: bool,
 }
 
 impl Status {
@@ -134,10 +140,12 @@ impl Status {
     }
 }
 
-/// Returns when the last run succeeded or, before that, when the timer was enabled. `None` if it is disabled.
-pub fn last_success(host: &Host) -> Option<Timestamp> {
+/// Returns when the last run succeeded or, before that, when the timer was enabled, and whether the last run left data
+/// without its backup. `None` if the timer is disabled.
+pub fn last_outcome(host: &Host) -> Option<(Timestamp, bool)> {
     let enabled = enabled_since().filter(|_| host.is_control_plane)?;
-    Some(Status::read(&backup_series(host).ok()?).last_success.unwrap_or(enabled))
+    let status = Status::read(&backup_series(host).ok()?);
+    Some((status.last_success.unwrap_or(enabled), status.error.is_some() || status.has_late_volumes))
 }
 
 /// The `Backups` check of `kubeadm doctor`.
@@ -178,7 +186,7 @@ mod tests {
             (Some(50), None, 61, false),
             (Some(50), Some("full".to_owned()), 51, false),
         ] {
-            let status = Status { last_success: success.map(at), error };
+            let status = Status { last_success: success.map(at), error, ..Status::default() };
             assert_eq!(status.check_freshness(at(0), Duration::from_secs(10), at(now)).is_ok(), is_well, "at {now}");
         }
     }

@@ -47,6 +47,7 @@ struct CertsDaemon {
     host: Host,
     expirations: Family<[(&'static str, String); 1], Gauge>,
     last_backup: Family<[(&'static str, String); 1], Gauge>,
+    backup_failed: Family<[(&'static str, String); 1], Gauge>,
     /// The message of the last `CertificateExpiring` event.
     expiry_warning: String,
     serving: serving::ServingAddresses,
@@ -69,6 +70,8 @@ pub fn run(host: Host) -> anyhow::Result<()> {
     health.metrics().register(|all| {
         all.register("coxswain_backup_last_success_timestamp_seconds", help, certs_daemon.last_backup.clone())
     });
+    let help = "1 if the last scheduled backup failed for the cluster or a volume, and otherwise 0";
+    health.metrics().register(|all| all.register("coxswain_backup_failed", help, certs_daemon.backup_failed.clone()));
     // Renews expired certificates before the units that depend on this one start.
     if certs_daemon.host.is_control_plane {
         renew::ensure(
@@ -263,10 +266,13 @@ impl CertsDaemon {
         for one in &all {
             self.expirations.get_or_create(&[("name", one.name.clone())]).set(one.facts.not_after.as_second());
         }
-        if let Some(time) = backup::schedule::last_success(&self.host) {
-            self.last_backup.get_or_create(&[("node", self.host.name().to_owned())]).set(time.as_second());
+        if let Some((time, has_failed)) = backup::schedule::last_outcome(&self.host) {
+            let labels = [("node", self.host.name().to_owned())];
+            self.last_backup.get_or_create(&labels).set(time.as_second());
+            self.backup_failed.get_or_create(&labels).set(has_failed.into());
         } else {
             self.last_backup.clear();
+            self.backup_failed.clear();
         }
         if !written.is_empty() {
             let names: Vec<String> = written.iter().map(|path| path.display().to_string()).collect();

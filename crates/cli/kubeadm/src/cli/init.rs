@@ -268,6 +268,13 @@ impl Init {
             "To use the cluster, run the following. This kubeconfig is renewed automatically; copies of it are \
              not.\n\n  export KUBECONFIG=/etc/kubernetes/admin.conf\n"
         );
+        if backup::schedule::enabled_since().is_some() {
+            println!(
+                "Scheduled backups will be copied to other nodes, encrypted. While this is the only control-plane node, \
+                 recovering from its loss needs their key: {}.\n",
+                backup::copies::EXPORT_ADVICE
+            );
+        }
         if let Some(key) = key.as_deref().map(|key| if self.skip_certificate_key_print { WITHHELD } else { key }) {
             println!(
                 "To join more control-plane nodes, run the following on each as root:\n\n  {join} --control-plane \

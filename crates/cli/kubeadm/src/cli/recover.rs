@@ -8,6 +8,7 @@ mod worker;
 use anyhow::ensure;
 use clap::Subcommand;
 
+use crate::backup::copies;
 use crate::config::Host;
 
 #[derive(Debug, Subcommand)]
@@ -18,6 +19,8 @@ pub enum Recover {
     Quota(quota::Quota),
     /// Make an empty store take the place of a lost separate Lease store
     Leases(leases::Leases),
+    /// Restore the volumes of a lost node on other nodes, from their newest copies, and release its pods
+    Node(host_volumes::RecoverNode),
     /// Reconnect this worker to its cluster after a restore at another address
     Worker(worker::Worker),
 }
@@ -29,6 +32,7 @@ impl Recover {
             Self::Quorum(args) => args.run(&store_host()?),
             Self::Quota(args) => args.run(&store_host()?),
             Self::Leases(args) => args.run(&Host::control_plane()?),
+            Self::Node(args) => args.run(&Host::control_plane()?.api()?, &copies::host_config()?),
             Self::Worker(args) => args.run(Host::current()?),
         }
     }

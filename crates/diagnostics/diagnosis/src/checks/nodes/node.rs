@@ -90,7 +90,10 @@ fn check_readiness(cx: &mut Investigation<'_>, node: &Value) {
         cx.report(Cause::NodeNotReady, &format!("Node {name} is not Ready: its kubelet is not reporting"))
             .facts(node.condition("Ready", "Unknown").map(text::condition))
             .facts(heartbeat.map(|age| format!("The last heartbeat was {age} ago")))
-            .fix("Check that the machine and its kubelet are running, and can reach the API server.");
+            .fix(&format!(
+                "Check that the machine and its kubelet are running, and can reach the API server. If it is lost, \
+                 `kubeadm recover node {name}` restores its volumes elsewhere and releases its pods."
+            ));
     } else {
         check_heartbeat(cx, name);
     }

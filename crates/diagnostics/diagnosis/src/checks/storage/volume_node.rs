@@ -49,13 +49,18 @@ pub fn check(cx: &mut Investigation<'_>, volume: &Value) {
     });
     if listed.is_some() && !has_node {
         let wanted = describe_node_affinity(volume);
+        let built_in = decode(volume).ok().filter(local_volumes::is_provisioned);
+        let otherwise = match built_in.as_ref().and_then(local_volumes::node_name) {
+            Some(node) => format!("run `kubeadm recover node {node}` to restore the volume from its newest copy"),
+            None => "restore the data from a backup into a new PVC".to_owned(),
+        };
         cx.report(
             Cause::VolumeNodeLost,
             &format!("PersistentVolume {} is on a node that does not exist", volume.name()),
         )
         .group_by(&wanted)
         .fact(format!("Its node affinity requires {wanted}"))
-        .fix("Bring that node back. Otherwise, restore the data from a backup into a new PVC.")
+        .fix(&format!("Bring that node back. Otherwise, {otherwise}."))
         .next(Reference::to(volume).kubectl("describe"));
     }
 }

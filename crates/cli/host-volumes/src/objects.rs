@@ -1,16 +1,20 @@
 //! Typed reads of the API, and the command's progress messages.
 
-use std::io::Write as _;
+use std::io::{IsTerminal as _, Write as _};
+use std::sync::mpsc::{self, RecvTimeoutError};
 use std::time::{Duration, Instant};
 
 use anyhow::ensure;
-use host_setup::rest::Api;
+use host_setup::rest::{Api, each};
+use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim};
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 
 /// The interval is short, because the PVC's pods are stopped during most waits.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
+/// The interval between progress lines, if the output is not a terminal.
+const LOG_INTERVAL: Duration = Duration::from_secs(10);
 
 pub fn volume_path(name: &str) -> String {
     format!("/api/v1/persistentvolumes/{name}")
@@ -76,7 +80,64 @@ pub fn print_progress(line: &str) {
 
 /// Marks the end of a step that changed something. Test builds can be made to crash after any step, or a named one.
 pub fn step_finished(step: &str) {
-    tracing::debug!(step, "finished a step of a volume move");
+    tracing::debug!(step, "finished a step of a volume move, backup or recovery");
     fail::fail_point!("volume-move", |_| std::process::exit(137));
     fail::fail_point!(&format!("volume-move-{step}"), |_| std::process::exit(137));
+}
+
+/// Returns the PVCs that a pod or a template names. Those of its ephemeral volumes end with the pod.
+pub fn claim_names(pod: &Value) -> impl Iterator<Item = &str> {
+    each(&pod["spec"]["volumes"]).filter_map(|it| it["persistentVolumeClaim"]["claimName"].as_str())
+}
+
+/// Like [`claim_names`], as `NAMESPACE/NAME`.
+pub fn claims(pod: &Value) -> impl Iterator<Item = String> {
+    claim_names(pod).map(|name| format!("{}/{name}", api::meta::namespace(pod)))
+}
+
+pub fn is_ephemeral(claim: &PersistentVolumeClaim) -> bool {
+    claim.metadata.owner_references.iter().flatten().any(|owner| owner.kind == "Pod" && owner.controller == Some(true))
+}
+
+/// Formats the time from `time` until `now`, such as `3h5m`.
+pub fn format_age(time: Timestamp, now: Timestamp) -> String {
+    let seconds = now.duration_since(time).as_secs();
+    format!("{:#}", SignedDuration::from_secs(if seconds < 600 { seconds } else { seconds / 60 * 60 })).replace(' ', "")
+}
+
+/// Returns a function that shows how a long step advances: on one line of a terminal, or else as a log.
+pub fn progress_printer() -> impl FnMut(&str) {
+    let (is_terminal, mut shown) = (std::io::stderr().is_terminal(), Instant::now());
+    move |line| {
+        if is_terminal {
+            // The next line of output replaces this one.
+            let _ = write!(std::io::stderr(), "\x1b[K{line}\r");
+        } else if shown.elapsed() >= LOG_INTERVAL {
+            shown = Instant::now();
+            print_progress(line);
+        }
+    }
+}
+
+/// Runs a step that cannot tell how far it has come, and meanwhile shows for how long it has run.
+pub fn with_elapsed_time<T>(step: &str, work: impl FnOnce() -> T) -> T {
+    let ((running, stopped), began) = (mpsc::channel::<()>(), Instant::now());
+    std::thread::scope(|scope| {
+        scope.spawn(move || {
+            let mut print = progress_printer();
+            while stopped.recv_timeout(Duration::from_secs(1)) == Err(RecvTimeoutError::Timeout) {
+                print(&format!("  {step}: {} s", began.elapsed().as_secs()));
+            }
+            end_progress();
+        });
+        let _running = running;
+        work()
+    })
+}
+
+/// Clears the line of [`progress_printer`].
+pub fn end_progress() {
+    if std::io::stderr().is_terminal() {
+        let _ = write!(std::io::stderr(), "\x1b[K");
+    }
 }

@@ -3,6 +3,7 @@
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, anyhow, bail, ensure};
+use bytes::Bytes;
 use client::kube::client::Body;
 use daemon::CancellationToken;
 use host_setup::rest::Api;
@@ -27,10 +28,11 @@ const TRANSIENT_ERRORS: [&str; 3] = ["a pod still uses", "timed out accessing", 
 const RETRY_TIMEOUT: Duration = Duration::from_secs(60);
 const RETRY_INTERVAL: Duration = Duration::from_millis(100);
 
+#[derive(Clone)]
 pub struct Kubelets {
     client: client::kube::Client,
     /// Cancelled by a signal, after which the command lets pods start again before it exits.
-    interrupted: CancellationToken,
+    pub interrupted: CancellationToken,
 }
 
 /// One side of a copy.
@@ -42,15 +44,19 @@ pub struct CopyEndpoint<'a> {
 
 impl Kubelets {
     pub fn new(api: &Api) -> anyhow::Result<Self> {
-        let (client, interrupted) = (api.upgradable_client()?, CancellationToken::new());
+        Ok(Self { client: api.upgradable_client()?, interrupted: CancellationToken::new() })
+    }
+
+    /// Makes signals interrupt the operations, instead of ending the process.
+    pub fn catch_signals(&self) -> anyhow::Result<()> {
         let _within = RUNTIME.enter();
         // Under nohup, a hangup is ignored and must stay so.
         let hangup = std::io::IsTerminal::is_terminal(&std::io::stderr()).then(SignalKind::hangup);
         for kind in [SignalKind::interrupt(), SignalKind::terminate()].into_iter().chain(hangup) {
-            let (mut signals, token) = (signal(kind)?, interrupted.clone());
+            let (mut signals, token) = (signal(kind)?, self.interrupted.clone());
             RUNTIME.spawn(async move { signals.recv().await.map(|()| token.cancel()) });
         }
-        Ok(Self { client, interrupted })
+        Ok(())
     }
 
     pub fn is_interrupted(&self) -> bool {
@@ -62,7 +68,7 @@ impl Kubelets {
         Ok(())
     }
 
-    fn block_on<T>(&self, work: impl Future<Output = anyhow::Result<T>>) -> anyhow::Result<T> {
+    pub fn block_on<T>(&self, work: impl Future<Output = anyhow::Result<T>>) -> anyhow::Result<T> {
         self.check_interrupt()?;
         RUNTIME.block_on(self.interrupted.run_until_cancelled(Box::pin(work))).context("interrupted")?
     }
@@ -70,9 +76,9 @@ impl Kubelets {
     /// Runs an operation, and returns its response unless that has no content.
     pub fn post(&self, node: &str, volume: &str, operation: &str) -> anyhow::Result<Option<Vec<u8>>> {
         self.block_on(async {
-            let response = self.send(&CopyEndpoint { node, volume, operation: operation.to_owned() }, false).await?;
+            let response = self.send(node, &format!("{ROUTE}/{volume}/{operation}"), Bytes::new(), false).await?;
             let has_content = response.status() != StatusCode::NO_CONTENT;
-            Ok(has_content.then_some(timeout(IDLE_TIMEOUT, read(response)).await??))
+            Ok(has_content.then_some(read(response, MAX_LIST_BYTES).await?))
         })
     }
 
@@ -81,22 +87,27 @@ impl Kubelets {
         Ok(serde_json::from_slice(&self.post(node, volume, operation)?.unwrap_or_default())?)
     }
 
-    async fn send(&self, end: &CopyEndpoint<'_>, upgrades: bool) -> anyhow::Result<Response<Body>> {
-        let (CopyEndpoint { node, volume, operation }, began) = (end, Instant::now());
+    /// Sends a request to another route of a kubelet, and returns a response of at most `limit` bytes.
+    pub fn post_bytes(&self, node: &str, path: &str, body: Bytes, limit: usize) -> anyhow::Result<Vec<u8>> {
+        self.block_on(async { read(self.send(node, path, body, false).await?, limit).await })
+    }
+
+    async fn send(&self, node: &str, path: &str, body: Bytes, upgrades: bool) -> anyhow::Result<Response<Body>> {
+        let began = Instant::now();
         loop {
-            let mut request = Request::post(format!("/api/v1/nodes/{node}/proxy/{ROUTE}/{volume}/{operation}"));
+            let mut request = Request::post(format!("/api/v1/nodes/{node}/proxy/{path}"));
             if upgrades {
                 request = request.header(header::CONNECTION, "Upgrade").header(header::UPGRADE, PROTOCOL);
             }
             let response = tokio::select! {
-                response = self.client.send(request.body(Body::empty())?) => response?,
+                response = self.client.send(request.body(Body::from(body.clone()))?) => response?,
                 () = self.wait_until_unreachable(node) => bail!("node {node} does not respond"),
             };
             let status = response.status();
             if status.is_success() || status == StatusCode::SWITCHING_PROTOCOLS {
                 return Ok(response);
             }
-            let text = String::from_utf8_lossy(&timeout(IDLE_TIMEOUT, read(response)).await??).trim().to_owned();
+            let text = String::from_utf8_lossy(&read(response, MAX_LIST_BYTES).await?).trim().to_owned();
             let message =
                 serde_json::from_str::<Value>(&text).ok().and_then(|it| Some(it["message"].as_str()?.to_owned()));
             let message = message.unwrap_or(text).replace(char::is_control, " ");
@@ -120,8 +131,9 @@ impl Kubelets {
         }
     }
 
-    async fn open_stream(&self, end: &CopyEndpoint<'_>) -> anyhow::Result<TokioIo<Upgraded>> {
-        Ok(TokioIo::new(hyper::upgrade::on(self.send(end, true).await?).await?))
+    pub async fn open_stream(&self, end: &CopyEndpoint<'_>) -> anyhow::Result<TokioIo<Upgraded>> {
+        let path = format!("{ROUTE}/{}/{}", end.volume, end.operation);
+        Ok(TokioIo::new(hyper::upgrade::on(self.send(end.node, &path, Bytes::new(), true).await?).await?))
     }
 
     /// Connects the rsync processes of two kubelets, and returns the target's result. `list` is sent to the target first.
@@ -146,13 +158,16 @@ impl Kubelets {
     }
 }
 
-async fn read(response: Response<Body>) -> anyhow::Result<Vec<u8>> {
-    let body = Limited::new(response.into_body(), MAX_LIST_BYTES).collect().await;
-    Ok(body.map_err(|error| anyhow!(error))?.to_bytes().into())
+async fn read(response: Response<Body>, limit: usize) -> anyhow::Result<Vec<u8>> {
+    let (mut body, mut bytes) = (Limited::new(response.into_body(), limit), Vec::new());
+    while let Some(frame) = timeout(IDLE_TIMEOUT, body.frame()).await.context("the node stopped responding")? {
+        bytes.extend_from_slice(&frame.map_err(|error| anyhow!(error))?.into_data().unwrap_or_default());
+    }
+    Ok(bytes)
 }
 
 /// Passes on the data frames of one kubelet until its last frame, which it returns.
-async fn relay_frames(
+pub async fn relay_frames(
     from: impl AsyncRead + Unpin,
     mut to: impl AsyncWrite + Unpin,
     mut show: impl FnMut(&Progress),
