@@ -11,17 +11,21 @@ import tempfile
 from pathlib import Path
 
 import checker
+import data_loss
 import doctor
 import faults
 import offline
 import volume_faults
 from environment import Environment
-from machines import Machines, require, shell
+from machines import Failure, Machines, require, shell
 from observers import History
-from schedule import KINDS, VOLUME_KINDS, Fault, plan
+from schedule import KINDS, VOLUME_KINDS, WORKERS, Fault, plan
+from small_cluster import SmallCluster
 from workloads import Images
 
 CLONE_NEWNS = 0x20000
+# This is no fault of the five hosts. It runs before them, on a cluster of its own.
+DATA_LOSS = "data-loss"
 # The programs of new.deb with a higher version, so that --package needs no second file.
 NEWER_PACKAGE = """dpkg-deb --raw-extract shared/new.deb tree
 sed -i '/^Version:/s/$/+fleet/' tree/DEBIAN/control
@@ -35,7 +39,8 @@ def arguments() -> argparse.Namespace:
     add = parser.add_argument
     add("--minutes", type=int, default=60, help="how long to inject faults (default: 60); each runs at least once")
     add("--seed", type=int, default=random.randrange(1 << 31), help="selects the faults' order, hosts and durations")
-    add("--only", nargs="+", choices=KINDS, default=KINDS, metavar="FAULT", help=f"any of: {', '.join(KINDS)}")
+    kinds = (DATA_LOSS, *KINDS)
+    add("--only", nargs="+", choices=kinds, default=kinds, metavar="FAULT", help=f"any of: {', '.join(kinds)}")
     add("--package", type=Path, help="test this Debian package instead of the built programs")
     # Without this, the other arguments are only validated, which hack/test does before it builds anything.
     add("--run", action="store_true", help=argparse.SUPPRESS)
@@ -83,11 +88,31 @@ def run_fault(env: Environment, fault: Fault, reported: set[str]) -> None:
         env.machines.save_diagnostics(history.out / f"{began:.0f}-{fault.kind}")
 
 
+def lose_data(env: Environment) -> list[str]:
+    history = History(env.history.out / DATA_LOSS)
+    history.out.mkdir()
+    cluster = SmallCluster(env.machines, history, WORKERS)
+    try:
+        data_loss.run(cluster)
+        return []
+    except Failure as failure:
+        env.machines.save_diagnostics(history.out / "end")
+        return [f"{DATA_LOSS}: {failure}"]
+    finally:
+        cluster.remove()
+
+
 def run(args: argparse.Namespace, env: Environment) -> list[str]:
+    copy_inputs(args, env.machines)
+    problems = lose_data(env) if DATA_LOSS in args.only else []
+    args.only = [kind for kind in args.only if kind != DATA_LOSS]
+    return problems + (inject_faults(args, env) if args.only else [])
+
+
+def inject_faults(args: argparse.Namespace, env: Environment) -> list[str]:
     history, reported = env.history, set()
     with env.recording("the run stopped"):
-        copy_inputs(args, env.machines)
-        history.log("copied the packages; creating the cluster")
+        history.log("creating the cluster")
         env.create("old" if "upgrade" in args.only else "new")
         deadline = history.now() + 60 * args.minutes
         required, more = plan(args.seed, args.only)

@@ -14,8 +14,9 @@ LIMITED = "limited"
 # Like the usual PostgreSQL images, this creates a new database if the volume is empty.
 DATABASE = f"""set -e
 if [ ! -d /volume/data ]; then
-    rm -rf /volume/new
-    {POSTGRES}/bin/initdb --no-locale --no-sync --data-checksums --auth trust --wal-segsize 1 /volume/new
+    rm -rf /volume/new /wal/log
+    [ ! -d /wal ] || wal=--waldir=/wal/log
+    {POSTGRES}/bin/initdb --no-locale --no-sync --data-checksums --auth trust --wal-segsize 1 $wal /volume/new
     echo 'host all all all trust' >>/volume/new/pg_hba.conf
     echo 'create table ledger (id bigint primary key, pad text)' | {POSTGRES}/bin/postgres --single -D /volume/new
     mv /volume/new /volume/data
@@ -49,7 +50,8 @@ class Images(StandIns):
         files = {"database": text(DATABASE), "etc/passwd": text("postgres:x:999:999::/tmp:/bin/sh\n")}
         for path in (POSTGRES / "bin/postgres", POSTGRES / "bin/initdb"):
             files |= program(str(path)[1:], path)
-        data = [POSTGRES / "lib/plpgsql.so", POSTGRES / "lib/dict_snowball.so", Path("/usr/share/zoneinfo/UTC")]
+        data = [POSTGRES / f"lib/{name}.so" for name in ("plpgsql", "dict_snowball", "amcheck")]
+        data.append(Path("/usr/share/zoneinfo/UTC"))
         data += Path("/usr/share/postgresql", POSTGRES.name).rglob("*")
         files |= {str(path)[1:]: file(path) for path in data if path.is_file() and "man" not in path.parts}
         self.add("postgres", "probe", files, Entrypoint=["sh", "/database"], User="999:999", StopSignal="SIGINT")
@@ -112,6 +114,44 @@ spec:
       accessModes: [ReadWriteOnce]
       storageClassName: {storage_class}
       resources: {{requests: {{storage: {size}}}}}
+"""
+
+
+def split_database(name: str, storage_class: str, size: str, port: int) -> str:
+    """One database with its tables and its write-ahead log on two volumes, which must be restored from one moment."""
+    claims = "".join(
+        f"""
+  - metadata: {{name: {claim}}}
+    spec:
+      accessModes: [ReadWriteOnce]
+      storageClassName: {storage_class}
+      resources: {{requests: {{storage: {size}}}}}"""
+        for claim in ("data", "wal")
+    )
+    return f"""{namespace(name)}---
+apiVersion: v1
+kind: Service
+metadata: {{name: db, namespace: {name}}}
+spec: {{type: NodePort, selector: {{app: db}}, ports: [{{port: 5432, nodePort: {port}}}]}}
+---
+apiVersion: apps/v1
+kind: StatefulSet
+metadata: {{name: db, namespace: {name}}}
+spec:
+  selector: {{matchLabels: {{app: db}}}}
+  template:
+    metadata: {{labels: {{app: db}}}}
+    spec:
+      securityContext: {{fsGroup: 999, fsGroupChangePolicy: OnRootMismatch}}
+      containers:
+      - name: postgres
+        image: coxswain.test/postgres:15
+        args: [{name}]
+        readinessProbe: {{tcpSocket: {{port: 5432}}, periodSeconds: 1}}
+        # One probe that fails because of a pause would restart the container.
+        livenessProbe: {{exec: {{command: ['true']}}, periodSeconds: 1, timeoutSeconds: 2, failureThreshold: 1}}
+        volumeMounts: [{{name: data, mountPath: /volume}}, {{name: wal, mountPath: /wal}}]
+  volumeClaimTemplates:{claims}
 """
 
 

@@ -1,4 +1,4 @@
-//! A deleted namespace comes back with one command.
+//! A deleted namespace comes back with one command, from its deleted volume or from a backup.
 
 use anyhow::ensure;
 
@@ -29,7 +29,7 @@ const IN_POD: &str = "kubectl exec -n shop db-0 -- sh -c";
 pub fn two_hosts_restore_a_deleted_namespace(h: &Hosts) -> anyhow::Result<()> {
     h.sh(HOST, DEPLOY)?;
     h.awaits(HOST, &format!("{IN_POD} 'echo early >/data/rows'"))?;
-    h.sh(
+    let backup = h.sh(
         HOST,
         &format!(
             "kubeadm scheduled-backups run
@@ -38,6 +38,7 @@ pub fn two_hosts_restore_a_deleted_namespace(h: &Hosts) -> anyhow::Result<()> {
             kubectl delete namespace shop"
         ),
     )?;
+    contains(&backup, &["[backup] copied", "shop/data-db-0: saved and verified"])?;
     let output = h.sh(HOST, "kubeadm restore-namespace shop --force")?;
     contains(&output, &["Using backup /var/lib/kubeadm/backups/", "configmap/newer created", "is complete"])?;
     contains(&h.awaits(HOST, &format!("{IN_POD} 'cat /data/rows; echo $password'"))?, &["early\nlate\nsesame"])?;
@@ -45,5 +46,9 @@ pub fn two_hosts_restore_a_deleted_namespace(h: &Hosts) -> anyhow::Result<()> {
     let uid = h.sh(HOST, "kubectl get statefulset db -n shop -o 'jsonpath={.metadata.uid}'")?;
     ensure!(owner == uid, "the PVC's owner is {owner:?} instead of {uid}");
     contains(&h.sh(HOST, "kubeadm restore-namespace shop")?, &["Nothing is missing"])?;
-    h.sh(HOST, "kubectl delete namespace shop").map(drop)
+    // The volume is in use, so a copy of the namespace gets the data of its backup on the other host.
+    contains(&h.sh(HOST, "kubeadm restore-namespace shop --as copy --force")?, &["backup pvc-", "is complete"])?;
+    let rows = h.awaits(HOST, "kubectl exec -n copy db-0 -- cat /data/rows")?;
+    ensure!(rows == "early\n", "the backup has the rows {rows:?}");
+    h.sh(HOST, "kubectl delete namespace shop copy").map(drop)
 }
