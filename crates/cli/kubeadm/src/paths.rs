@@ -40,11 +40,3 @@ pub const UPGRADE_ORIGIN_LINK: &str = "/opt/coxswain/left";
 pub fn etc(file: &str) -> PathBuf {
     Path::new(ETC).join(file)
 }
-
-/// The standard CRI sockets of containerd, CRI-O and cri-dockerd, in order of preference.
-const CRI_SOCKETS: [&str; 3] = ["/run/containerd/containerd.sock", "/run/crio/crio.sock", "/run/cri-dockerd.sock"];
-
-/// Returns the endpoint of the first runtime whose socket exists, or else containerd's.
-pub fn default_cri_socket() -> String {
-    format!("unix://{}", CRI_SOCKETS.into_iter().find(|path| Path::new(path).exists()).unwrap_or(CRI_SOCKETS[0]))
-}

@@ -10,6 +10,25 @@ use host_setup::system::{self, RUNTIME};
 use serde_json::Value;
 
 const CHUNK_BYTES: usize = 64 << 10;
+/// The standard CRI sockets of containerd, CRI-O and cri-dockerd, in order of preference.
+const SOCKETS: [&str; 3] = ["/run/containerd/containerd.sock", "/run/crio/crio.sock", "/run/cri-dockerd.sock"];
+
+/// Returns the endpoint of the first runtime whose socket exists, or else containerd's. Docker's containerd does not serve
+/// CRI, so it is passed over if there is another.
+pub fn default_socket() -> String {
+    let mut found = Vec::from_iter(SOCKETS.into_iter().filter(|path| Path::new(path).exists()));
+    if found.len() > 1 {
+        let lacks_cri = |path: &str| version(path).is_err_and(|error| is_unimplemented(&error));
+        // The caller may be on an async runtime, which must not block on another.
+        let mut lacking = system::in_parallel(found.clone(), lacks_cri).into_iter();
+        found.retain(|_| lacking.next() == Some(false));
+    }
+    format!("unix://{}", found.first().unwrap_or(&SOCKETS[0]))
+}
+
+fn is_unimplemented(error: &anyhow::Error) -> bool {
+    error.downcast_ref::<cri::Error>().is_some_and(cri::Error::is_unimplemented)
+}
 
 /// Returns the missing programs of containerd's default runtime. containerd serves CRI without them, and fails only at
 /// the first pod. The list is empty if containerd is not a systemd unit, or does not report its configuration.
@@ -120,7 +139,7 @@ pub fn cni_conf_dir(socket: &str) -> String {
 
 /// Adds the cause and the fix to the error of a containerd that runs without its CRI plugin.
 pub fn explain_disabled_cri(error: anyhow::Error) -> anyhow::Error {
-    if !error.downcast_ref::<cri::Error>().is_some_and(cri::Error::is_unimplemented) {
+    if !is_unimplemented(&error) {
         return error;
     }
     error.context(

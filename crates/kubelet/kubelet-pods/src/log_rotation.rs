@@ -127,6 +127,10 @@ async fn rotate(settings: &Settings, cri: &cri::Client, path: &Path, id: &str) -
     // The limit includes the log that is rotated now, and its successor.
     remove_oldest(path, settings.config.container_log_max_files.saturating_sub(2) as usize)?;
     let rotated_path = path.with_added_extension(jiff::Timestamp::now().strftime("%Y%m%d-%H%M%S%3f").to_string());
+    if path.is_symlink() {
+        let path = path.to_owned();
+        return Ok(blocking::spawn(move || copy_and_truncate(&path, &rotated_path)).await??);
+    }
     std::fs::rename(path, &rotated_path)?;
     if let Err(error) = cri.reopen_container_log(ReopenContainerLogRequest { container_id: id.to_owned() }).await {
         // The runtime still writes to the old file, so the rename is undone.
@@ -134,6 +138,19 @@ async fn rotate(settings: &Settings, cri: &cri::Client, path: &Path, id: &str) -
         return Err(error.into());
     }
     Ok(())
+}
+
+/// Rotates a log that is a link to Docker's own file, which Docker cannot reopen. A line that is written in the moment
+/// between the second copy and the truncation is lost.
+fn copy_and_truncate(path: &Path, rotated: &Path) -> std::io::Result<()> {
+    let (mut log, unfinished) =
+        (std::fs::File::options().read(true).write(true).open(path)?, rotated.with_added_extension("gz.tmp"));
+    let mut copy = std::fs::File::create(&unfinished)?;
+    copy.set_permissions(log.metadata()?.permissions())?;
+    std::io::copy(&mut log, &mut copy)?;
+    std::fs::rename(unfinished, rotated)?;
+    std::io::copy(&mut log, &mut copy)?;
+    log.set_len(0)
 }
 
 /// Lists the rotated files by their uncompressed names. They are oldest first, because the time is in the name.

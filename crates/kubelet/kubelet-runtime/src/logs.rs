@@ -1,4 +1,4 @@
-//! Reads container logs in the CRI format, across rotated files.
+//! Reads container logs in CRI's or Docker's format, across rotated files.
 
 use std::collections::VecDeque;
 use std::io::{Read, Seek, SeekFrom};
@@ -33,6 +33,22 @@ pub(crate) fn parse(line: &[u8]) -> Option<Line<'_>> {
     matches!(stream, "stdout" | "stderr").then_some(Line { time, stream, partial, content })
 }
 
+/// One line of Docker's `json-file` log driver. `log` lacks its newline if it is a part of a longer line.
+#[derive(serde::Deserialize)]
+struct DockerLine {
+    log: String,
+    stream: String,
+    time: String,
+}
+
+impl DockerLine {
+    fn as_line(&self) -> Line<'_> {
+        let content = self.log.strip_suffix('\n');
+        let (time, stream, partial) = (&self.time, &self.stream, content.is_none());
+        Line { time, stream, partial, content: content.unwrap_or(&self.log).as_bytes() }
+    }
+}
+
 #[derive(Debug, Clone, Default)]
 pub struct Options {
     pub follow: bool,
@@ -43,7 +59,7 @@ pub struct Options {
     pub stream: Option<&'static str>,
 }
 
-/// Applies the log options to raw CRI log lines.
+/// Applies the log options to raw log lines.
 struct Filter {
     options: Options,
     left: Option<u64>,
@@ -61,7 +77,8 @@ impl Filter {
     }
 
     fn push(&mut self, raw: &[u8], out: &mut BytesMut) {
-        let Some(line) = parse(raw) else { return };
+        let docker = raw.starts_with(b"{").then(|| serde_json::from_slice::<DockerLine>(raw).ok()).flatten();
+        let Some(line) = docker.as_ref().map(DockerLine::as_line).or_else(|| parse(raw)) else { return };
         if self.options.stream.is_some_and(|wanted| wanted != line.stream) {
             return;
         }
@@ -237,7 +254,7 @@ impl Reader {
     pub fn follow_rotation(&mut self) -> std::io::Result<bool> {
         let Ok(named) = std::fs::metadata(&self.path) else { return Ok(false) };
         if named.ino() == self.file.get_ref().metadata()?.ino() {
-            return Ok(false);
+            return self.follow_truncation(named.len());
         }
         let (file, mut newer) = rotated_logs::open_with_rotated(&self.path)?;
         let predecessor = newer.back().cloned();
@@ -254,6 +271,22 @@ impl Reader {
         let already_read = usize::from(newer.front().is_some_and(|first| first.is_copy_of(old)));
         self.backlog.extend(newer.into_iter().skip(already_read).map(|rotated| (rotated, 0)));
         (self.file, self.predecessor) = (file.take(u64::MAX), predecessor);
+        Ok(true)
+    }
+
+    /// Continues in the rotated copy, if the log was copied and then truncated to `length` bytes.
+    fn follow_truncation(&mut self, length: u64) -> std::io::Result<bool> {
+        let position = self.file.get_mut().stream_position()?;
+        if length >= position {
+            return Ok(false);
+        }
+        let (file, mut newer) = rotated_logs::open_with_rotated(&self.path)?;
+        let predecessor = newer.back().cloned();
+        newer.retain(|rotated| Some(rotated) > self.predecessor.as_ref());
+        let mut already_read = newer.front().map_or(0, |copy| copy.lines_within(position));
+        self.backlog.extend(newer.into_iter().map(|rotated| (rotated, std::mem::take(&mut already_read))));
+        (self.file, self.predecessor) = (file.take(u64::MAX), predecessor);
+        self.pending.clear();
         Ok(true)
     }
 }
@@ -337,6 +370,23 @@ mod tests {
         std::fs::write(&path, "2026-01-01T00:00:02Z stdout F new\n").expect("writable");
         assert!(reader.follow_rotation().expect("another file"));
         assert_eq!(reader.next_chunk().expect("read").as_deref(), Some(&b"new\n"[..]));
+    }
+
+    #[test]
+    fn dockers_log_is_followed_through_a_truncation() {
+        let dir = tempfile::tempdir().expect("a temporary directory");
+        let line = |text: &str| {
+            serde_json::json!({"log": text, "stream": "stdout", "time": "2026-01-01T00:00:01Z"}).to_string() + "\n"
+        };
+        let (path, first) = (dir.path().join("0.log"), line("o") + &line("ne\n"));
+        std::fs::write(&path, &first).expect("writable");
+        let mut reader = Reader::open(path.clone(), Options { follow: true, ..Options::default() }).expect("readable");
+        assert_eq!(reader.next_chunk().expect("read").as_deref(), Some(&b"one\n"[..]));
+        std::fs::write(dir.path().join("0.log.1"), first + &line("two\n")).expect("writable");
+        std::fs::write(&path, line("three\n")).expect("writable");
+        assert!(reader.follow_rotation().expect("truncated"));
+        let rest = Vec::from_iter(std::iter::from_fn(|| reader.next_chunk().expect("read")));
+        assert_eq!(rest.concat(), b"two\nthree\n");
     }
 
     #[test]

@@ -42,6 +42,13 @@ impl RotatedLog {
         std::iter::from_fn(|| content.skip_until(b'\n').ok().filter(|bytes| *bytes > 0)).count()
     }
 
+    /// Counts the whole lines in the first `bytes`.
+    pub fn lines_within(&self, bytes: u64) -> usize {
+        let count =
+            |content: Content| content.take(bytes).bytes().map_while(Result::ok).filter(|it| *it == b'\n').count();
+        self.open(0).map_or(0, count)
+    }
+
     /// Whether all lines were written before `time`. File times are coarser than those of lines.
     pub fn ends_before(&self, time: Timestamp) -> bool {
         let found = self.0.metadata().or_else(|_| self.compressed_path().metadata());

@@ -49,8 +49,13 @@ fn fails_with(h: &Hosts, patterns: &[&str]) -> anyhow::Result<String> {
 }
 
 pub fn two_hosts_are_tested_with_pods_that_leave_nothing(h: &Hosts) -> anyhow::Result<()> {
-    let passed =
-        ["ok    PodStart          a pod started on 2 of 2", "ok    PodDNS", "ok    PodService", "ok    PodNetwork"];
+    let passed = [
+        "ok    PodStart          a pod started on 2 of 2",
+        "ok    PodStreams",
+        "ok    PodDNS",
+        "ok    PodService",
+        "ok    PodNetwork",
+    ];
     contains(&h.awaits("cp-1", &format!("{DOCTOR}; {NO_PODS}"))?, &passed)?;
     contains(&h.sh("node-1", DOCTOR)?, &["skip  PodStart", "--kubeconfig", "skip  Store "])?;
     h.awaits("node-1", "test -z \"$(ctr -n k8s.io containers list -q 'labels.\"coxswain.io/doctor\"')\"")?;

@@ -213,7 +213,7 @@ section!(Endpoint { advertise_address: IpAddr = [0; 4].into(), bind_port: u16 = 
 
 section!(Registration {
     name: String = String::new(),
-    cri_socket: String = crate::paths::default_cri_socket(),
+    cri_socket: String = crate::runtime::default_socket(),
     /// If unset, a control-plane node is tainted, so that only pods with a toleration run on it.
     #[serde(skip_serializing_if = "Option::is_none")]
     taints: Option<Vec<Value>> = None,

@@ -5,6 +5,7 @@ mod interrupt;
 mod network;
 mod pod;
 mod report;
+mod streams;
 
 use std::net::{IpAddr, SocketAddr};
 use std::sync::{Arc, LazyLock};
@@ -52,7 +53,7 @@ pub struct Settings {
     pub has_built_in_dns: bool,
 }
 
-/// Returns the checks `PodCreate`, `PodStart`, `PodDNS`, `PodService` and `PodNetwork`, which end within `limit` from
+/// Returns the checks `PodCreate`, `PodStart`, `PodStreams`, `PodDNS`, `PodService` and `PodNetwork`, which end within `limit` from
 /// now. They are skipped with the error of `connect`.
 pub fn checks(
     settings: Settings,
@@ -78,6 +79,11 @@ pub fn checks(
             "PodStart",
             |report| report.start,
             "on that node, run `kubeadm doctor` and check `journalctl -u kubelet`; on slow hosts, raise --timeout",
+        ),
+        check(
+            "PodStreams",
+            |report| report.streams,
+            "check the logs of the kubelet and the container runtime; Docker needs the log driver json-file",
         ),
         check(
             "PodDNS",
@@ -156,7 +162,11 @@ impl ProbeRun {
         let states = Vec::from_iter(probes.iter().map(|probe| (probe.node.as_str(), &probe.state)));
         let mut report = match waited {
             _ if probes.is_empty() => Report::skipped("no probe pod was created"),
-            Ok(()) => self.send_traffic(&probes, report::startup_findings(&states, nodes.len())),
+            Ok(()) => std::thread::scope(|scope| {
+                let streams = scope.spawn(|| self.check_streams(&probes));
+                let report = self.send_traffic(&probes, report::startup_findings(&states, nodes.len()));
+                Report { streams: Vec::from_iter(streams.join()), ..report }
+            }),
             Err(error) => Report::skipped(&format!("cannot read the probe pods: {error:#}")),
         };
         report.start.extend(self.clean_up(!probes.is_empty()));
@@ -212,6 +222,13 @@ impl ProbeRun {
         self.api.with_timeout(LOOKUP_TIMEOUT).list(path).ok()
     }
 
+    fn check_streams(&self, probes: &[Probe]) -> Finding {
+        let own = probes.iter().find(|probe| probe.node == self.settings.node && probe.state == State::Running);
+        let Some(own) = own else { return Finding::skip("no probe pod runs on this node") };
+        let timeout = (self.end - CLEANUP_TIMEOUT).saturating_duration_since(Instant::now()).min(TRAFFIC_TIMEOUT * 2);
+        streams::check(&self.api, &self.path(&format!("pods/{}", meta::name(&own.object))), timeout)
+    }
+
     fn send_traffic(&self, probes: &[Probe], start: Vec<Finding>) -> Report {
         let Settings { node, namespace, cri_socket, .. } = &self.settings;
         let own = probes.iter().find(|probe| probe.node == *node && probe.has_network());
@@ -248,6 +265,7 @@ impl ProbeRun {
         Report {
             create: Vec::new(),
             start,
+            streams: Vec::new(),
             dns: vec![dns],
             service: vec![report::traffic_finding(service, egress)],
             network: vec![network],

@@ -108,6 +108,8 @@ pub(crate) async fn connect_websocket(url: &str, client: &HeaderMap) -> anyhow::
 
 async fn send_upgrade(url: &str, request: http::request::Builder) -> anyhow::Result<RuntimeStream> {
     use anyhow::Context;
+    // cri-dockerd leaves out the scheme.
+    let url = if url.starts_with("//") { &format!("http:{url}") } else { url };
     let uri: Uri = url.parse().context("the container runtime returned an invalid streaming URL")?;
     let authority = uri.authority().context("the container runtime's streaming URL has no host")?;
     let stream = TcpStream::connect((authority.host().trim_matches(['[', ']']), authority.port_u16().unwrap_or(80)));

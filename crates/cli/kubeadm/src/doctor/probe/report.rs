@@ -12,6 +12,7 @@ const NO_POLICY: &str = "pass --namespace with one that has no such policy";
 pub struct Report {
     pub create: Vec<Finding>,
     pub start: Vec<Finding>,
+    pub streams: Vec<Finding>,
     pub dns: Vec<Finding>,
     pub service: Vec<Finding>,
     pub network: Vec<Finding>,
@@ -24,7 +25,7 @@ impl Report {
 
     pub fn without_traffic(start: Vec<Finding>, reason: &str) -> Self {
         let skip = || vec![Finding::skip(reason)];
-        Self { create: skip(), start, dns: skip(), service: skip(), network: skip() }
+        Self { create: skip(), start, streams: skip(), dns: skip(), service: skip(), network: skip() }
     }
 }
 
