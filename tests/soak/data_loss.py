@@ -2,6 +2,7 @@
 
 import itertools
 import os
+import re
 import subprocess
 import time
 from collections.abc import Iterator
@@ -21,6 +22,16 @@ MIN_STEPS = 8
 S3_URL = "http://172.31.0.1:9000"
 S3_SETTINGS = f"""retention: 2
 s3: {{endpoint: '{S3_URL}', bucket: backups, accessKey: tester, secretKey: test-password, recipients: [%s]}}"""
+
+READER = """apiVersion: v1
+kind: Pod
+metadata: {name: reader, namespace: plain}
+spec:
+  restartPolicy: Never
+  volumes: [{name: old, persistentVolumeClaim: {claimName: old}}]
+  containers:
+  - {name: c, image: 'coxswain.test/probe:1', command: [cat, /old/note], volumeMounts: [{name: old, mountPath: /old}]}
+"""
 
 
 def other_worker(node: str) -> str:
@@ -49,7 +60,7 @@ def create(cluster: SmallCluster) -> None:
 
 def repository(cluster: SmallCluster, volume: str) -> tuple[str, str]:
     """Returns the host and the path."""
-    [host] = {line.split()[5] for line in cluster.sh(LIST).splitlines() if f" {volume}@" in line}
+    [host] = set(re.findall(rf" {volume}@.* node (\S+)", cluster.sh(LIST)))
     return host, cluster.sh(f"echo {STORE}/*/volumes/{volume}", host).strip()
 
 
@@ -167,6 +178,11 @@ def host_returns(cluster: SmallCluster) -> None:
     cluster.machines.kubectl(f"wait --for condition=Ready node/{node} --timeout 50s")
     time.sleep(15)
     cluster.expect(f"! pgrep --exact postgres; cat {old}/note; kubeadm volumes list", "newer", "OldCopy", host=node)
+    volume = old.rpartition("/")[2]
+    cluster.sh(f"kubeadm restore-namespace plain --pvc data-db-0 --volume {volume} --as old --force")
+    cluster.machines.kubectl("apply -f -", READER)
+    eventually(lambda: cluster.expect("kubectl logs -n plain reader", "newer"))
+    cluster.sh("kubectl delete -n plain pod/reader pvc/old")
 
 
 def use_copy_of_a_move(cluster: SmallCluster) -> None:

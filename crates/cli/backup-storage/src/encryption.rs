@@ -50,7 +50,9 @@ pub(crate) fn decrypt_with(
     from: &mut dyn Read,
     read: impl FnOnce(&mut dyn Read) -> anyhow::Result<()>,
 ) -> anyhow::Result<()> {
-    let identities = age::IdentityFile::from_buffer(identities.as_bytes())?.into_identities()?;
+    let identities = age::IdentityFile::from_buffer(identities.as_bytes())
+        .context("the identity file has no valid key")?
+        .into_identities()?;
     let reader = age::Decryptor::new(from)?.decrypt(identities.iter().map(|one| &**one as &dyn age::Identity));
     read(&mut reader.context("cannot decrypt the backup with this identity")?)
 }

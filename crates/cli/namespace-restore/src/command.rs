@@ -55,9 +55,10 @@ pub fn run(
     let catalog = volume_backups.filter(|_| has_claims).map(|config| Catalog::read(api, config)).transpose()?;
     if let Some(catalog) = &catalog {
         catalog.warn_of_unavailable_stores(&[]);
-        volumes.extend(volume_backups::find(catalog, &saved, options, time)?);
+        volumes.extend(volume_backups::find(catalog, &saved, &volumes, options, time)?);
     }
-    let cluster = cluster::read(api, &saved, volumes, options)?;
+    let prefers_backups = time.is_some() && options.new_name.is_some();
+    let cluster = Cluster { prefers_backups, ..cluster::read(api, &saved, volumes, options)? };
     let mut plan = plan::plan(saved, &cluster, options);
     execute::check(api, &mut plan, &cluster, options)?;
     print_plan(&plan, &unreadable, options, cluster.now, log);

@@ -6,8 +6,9 @@ use std::time::Duration;
 use anyhow::{Context as _, bail, ensure};
 use api::meta;
 use host_setup::rest::{Api, each};
-use host_volumes::backups::Catalog;
+use host_volumes::backups::{self, Catalog};
 use host_volumes::deleted;
+use local_volumes::moves::{MOVE, USE_STALE_ANNOTATION};
 use serde_json::{Value, json};
 
 use crate::manifest;
@@ -138,6 +139,9 @@ impl Executor<'_> {
         if let Some(volume) = &step.volume {
             let bound = text(&object["spec"]["volumeName"]);
             ensure!(bound.is_empty() || bound == volume.name, "it was created meanwhile, with volume {bound}");
+            if let State::Backup { node, .. } = &volume.state {
+                backups::record_binding(self.api, node, &volume.name);
+            }
         }
         log.line(&format!("{} {outcome}", step.id));
         Ok(object)
@@ -152,9 +156,12 @@ impl Executor<'_> {
                 return catalog.restore_for_claim(self.api, backup, node, &codec::from_value(&step.manifest)?);
             }
             State::Kept(kept) => self.api.post(all, &deleted::undelete(self.api, kept, namespace, claim)?),
-            State::Released(version) | State::Available(version) => {
+            State::Released(version) | State::Available(version) | State::OldCopy { version, .. } => {
                 let reference = json!({"namespace": namespace, "name": claim, "uid": null, "resourceVersion": null});
-                let patch = json!({"metadata": {"resourceVersion": version}, "spec": {"claimRef": reference}});
+                let mut patch = json!({"metadata": {"resourceVersion": version}, "spec": {"claimRef": reference}});
+                if let State::OldCopy { successor, .. } = &volume.state {
+                    patch["metadata"]["annotations"] = json!({MOVE: null, USE_STALE_ANNOTATION: successor});
+                }
                 self.api.merge(&format!("{all}/{}", volume.name), &patch)
             }
             State::InUse | State::Deleting { .. } | State::Stale => bail!("volume {} is not free", volume.name),

@@ -80,7 +80,10 @@ pub fn from_saved(saved: &Value, options: &Options) -> (Value, Option<&'static s
         }
         PVC => {
             if let Some(all) = object.pointer_mut("/metadata/annotations").and_then(Value::as_object_mut) {
-                all.retain(|key, _| !BINDING_PREFIXES.iter().any(|prefix| key.starts_with(prefix)));
+                all.retain(|key, _| {
+                    key == local_volumes::backups::ENABLED_ANNOTATION
+                        || !BINDING_PREFIXES.iter().any(|prefix| key.starts_with(prefix))
+                });
             }
             if let Some(name) = options.pvc.as_ref().and(options.new_name.as_deref()) {
                 object["metadata"]["name"] = name.into();

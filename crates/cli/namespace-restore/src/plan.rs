@@ -30,6 +30,8 @@ pub struct Cluster {
     /// The target namespace, its PVCs, and its objects of the saved kinds.
     pub existing: BTreeMap<Id, Value>,
     pub volumes: Vec<Volume>,
+    /// Whether the restore makes a copy of an earlier state, which leaves newer volumes to the original.
+    pub prefers_backups: bool,
     /// The cluster IPs and node ports of all Services.
     pub allocated: BTreeSet<String>,
     pub now: Timestamp,
@@ -165,13 +167,18 @@ fn with_volume(mut step: Step, live: Option<&Value>, cluster: &Cluster, options:
     let (saved, name) = (&step.saved.object, meta::name(&step.saved.object));
     let wanted = Wanted {
         volume: options.volume.as_deref().unwrap_or(text(&saved["spec"]["volumeName"])),
+        is_named: options.volume.is_some(),
         created: meta::creation_timestamp(saved),
         claims: [format!("{}/{name}", options.namespace), format!("{}/{}", options.target(), step.id.name)],
     };
     let bound = live.map(|live| text(&live["spec"]["volumeName"]));
     let is_gone = |name: &str| !name.is_empty() && cluster.volumes.iter().all(|volume| volume.name != name);
     let backup = || volumes::choose_backup(&cluster.volumes, &wanted).filter(|_| live.is_none());
-    match (volumes::choose(&cluster.volumes, &wanted).or_else(|reason| backup().ok_or(reason)), bound) {
+    let chosen = match backup().filter(|_| cluster.prefers_backups && !wanted.is_named) {
+        Some(backup) => Ok(backup),
+        None => volumes::choose(&cluster.volumes, &wanted).or_else(|reason| backup().ok_or(reason)),
+    };
+    match (chosen, bound) {
         // An existing PVC may be waiting for this volume, for example if it was applied from the history.
         (Ok(volume), _) if bound.is_none_or(|bound| bound == volume.name) => {
             manifest::set_volume(&mut step.manifest, Some((&volume.name, &volume.class)));
@@ -184,6 +191,9 @@ fn with_volume(mut step: Step, live: Option<&Value>, cluster: &Cluster, options:
         }
         (Err(reason), Some(bound)) if bound == wanted.volume && is_gone(bound) => {
             step.decide(Action::Blocked, format!("it exists, but {reason}"))
+        }
+        (Err(_), Some(bound)) if wanted.is_named && bound != wanted.volume => {
+            step.decide(Action::Blocked, "it exists, and is not overwritten; delete it, or pass --as NEW_NAME")
         }
         (Ok(_), _) | (_, Some(_)) => Step { action: Action::Keep, ..step },
         (Err(_), None) if wanted.volume.is_empty() => step.decide(Action::Create, "EMPTY: it had no volume yet"),

@@ -12,11 +12,19 @@ use crate::request::Options;
 use crate::saved::Saved;
 use crate::volumes::{State, Volume};
 
+/// Returns the names that the data of a volume has had, before and after moves and recoveries.
+fn lineage<'a>(existing: &'a [Volume], name: &'a str) -> Vec<&'a str> {
+    let related = existing.iter().filter(|it| it.name == name || it.replaces.iter().any(|earlier| earlier == name));
+    let names = related.flat_map(|it| it.replaces.iter().chain([&it.name]));
+    names.map(String::as_str).chain([name]).collect()
+}
+
 /// Returns a future volume for each saved PVC that has a consistent backup, or for the backup that the user has named.
 /// Each is from the newest run that has all volumes of its pods or, given the `time` of the objects, the nearest.
 pub fn find(
     catalog: &Catalog,
     saved: &[Saved],
+    existing: &[Volume],
     options: &Options,
     time: Option<Timestamp>,
 ) -> anyhow::Result<Vec<Volume>> {
@@ -25,10 +33,17 @@ pub fn find(
         let volume = options.volume.as_deref().unwrap_or(text(&claim["spec"]["volumeName"]));
         (format!("{}/{}", options.namespace, meta::name(claim)), volume, text(&claim["spec"]["storageClassName"]))
     }));
-    let all = catalog.backups(|name| claims.iter().any(|(_, wanted, _)| wanted.split('@').next() == Some(name)))?;
+    let is_needed = |name: &str| {
+        let continues =
+            |wanted: &str| wanted.split('@').next() == Some(name) || lineage(existing, wanted).contains(&name);
+        claims.iter().any(|(_, wanted, _)| continues(wanted))
+    };
+    let all = catalog.backups(is_needed)?;
     let candidates = |wanted: &str| {
-        let is_wanted =
-            |it: &&Backup| it.record.name() == wanted || (it.record.volume == wanted && it.record.is_consistent());
+        let names = if options.volume.is_some() { vec![wanted] } else { lineage(existing, wanted) };
+        let is_wanted = |it: &&Backup| {
+            it.record.name() == wanted || (names.contains(&&*it.record.volume) && it.record.is_consistent())
+        };
         let mut found = Vec::from_iter(all.iter().filter(is_wanted));
         found.sort_by_key(|backup| time.map(|time| backup.record.time.duration_since(time).abs()));
         found

@@ -7,6 +7,7 @@ use host_volumes::backups::Backup;
 use host_volumes::deleted::Kept;
 use jiff::Timestamp;
 use local_volumes::Record;
+use local_volumes::moves::{Move, Phase};
 use serde_json::Value;
 
 use crate::object::{age_since, text};
@@ -24,7 +25,12 @@ pub enum State {
     Deleting {
         is_built_in: bool,
     },
-    /// The old or the unfinished copy of a move, or an unfinished restore.
+    /// A Released PV whose PVC was moved or recovered to the volume `successor`. It is used only if the user names it.
+    OldCopy {
+        version: String,
+        successor: String,
+    },
+    /// Any other old copy of a move, or the unfinished copy of a move or a restore.
     Stale,
     /// The volume does not exist yet. It would be restored from a backup, on this node.
     Backup {
@@ -64,7 +70,10 @@ impl Volume {
             || (claim_namespace == namespace && !claim_uids.contains(uid));
         let version = meta::resource_version(pv).to_owned();
         let is_unfinished = codec::from_value(pv).is_ok_and(|pv| host_volumes::backups::is_unfinished_restore(&pv));
-        let state = if is_unfinished || record.as_ref().is_some_and(|it| it.moved_to.is_some() || it.is_partial()) {
+        let state = if let Some(moved) = record.as_ref().and_then(|it| it.moved_to.as_ref()).filter(|_| is_old_copy(pv))
+        {
+            State::OldCopy { version, successor: moved.volume.clone() }
+        } else if is_unfinished || record.as_ref().is_some_and(|it| it.moved_to.is_some() || it.is_partial()) {
             State::Stale
         } else if !uid.is_empty() && !is_released {
             State::InUse
@@ -97,6 +106,7 @@ impl Volume {
                 let size = local_volumes::format_bytes(kept.bytes);
                 format!("volume {} ({size} on {}, deleted{age})", self.name, kept.node)
             }
+            State::OldCopy { .. } => format!("volume {} (the old copy of a move or a recovery)", self.name),
             State::Released(_) => format!("volume {} (released{age})", self.name),
             State::Backup { backup, node } => {
                 let (record, kind) = (&backup.record, if backup.record.is_consistent() { "" } else { "INCONSISTENT " });
@@ -108,10 +118,18 @@ impl Volume {
     }
 }
 
+fn is_old_copy(pv: &Value) -> bool {
+    let state = codec::from_value(pv).ok().and_then(|pv| Move::of(&pv)?.ok());
+    let is_kept = pv["spec"]["persistentVolumeReclaimPolicy"] == "Retain" && !meta::is_deleting(pv);
+    is_kept && state.is_some_and(|state| state.phase == Phase::Moved)
+}
+
 /// The PVC that needs a volume.
 pub struct Wanted<'a> {
     /// The volume that it was bound to. Empty if it was not bound when it was saved.
     pub volume: &'a str,
+    /// Whether the user has named that volume instead.
+    pub is_named: bool,
     pub created: Option<Timestamp>,
     /// Its former and new names, as `NAMESPACE/NAME`.
     pub claims: [String; 2],
@@ -142,7 +160,10 @@ pub fn choose<'a>(volumes: &'a [Volume], wanted: &Wanted<'_>) -> Result<&'a Volu
         }
         State::Deleting { is_built_in: true } => Err(format!("its volume {name} waits for its node; try again later")),
         State::Deleting { is_built_in: false } => Err(format!("its volume {name} is being deleted")),
-        State::Stale => successor().ok_or_else(|| format!("its volume {name} was moved, and the new one is not free")),
+        State::OldCopy { .. } if wanted.is_named => Ok(volume),
+        State::Stale | State::OldCopy { .. } => {
+            successor().ok_or_else(|| format!("its volume {name} was moved, and the new one is not free"))
+        }
     }
 }
 
@@ -170,7 +191,7 @@ mod tests {
 
     fn chosen(volumes: &[Volume], volume: &str, created: i64) -> Result<String, String> {
         let (created, claims) = (Timestamp::from_second(created).ok(), ["shop/data", "copy/data"].map(str::to_owned));
-        choose(volumes, &Wanted { volume, created, claims }).map(|volume| volume.name.clone())
+        choose(volumes, &Wanted { volume, is_named: false, created, claims }).map(|volume| volume.name.clone())
     }
 
     #[test]

@@ -38,7 +38,7 @@ pub async fn serve(
         Ok::<_, String>(match (operation, query.get("pass").and_then(Pass::parse)) {
             ("undelete", _) => body::json(&kubelet_volumes::undelete_volume(settings, name).await?),
             ("prepare", _) => body::json(&volume.await?.prepare_move(incoming).await?),
-            ("record", _) => body::json(&volume.await?.save_record().await?),
+            ("record", _) => body::json(&Volume::get(settings, client, name).await?.save_record().await?),
             ("inventory", _) => body::json(&volume.await?.take_inventory(run).await?),
             ("changes", _) => match volume.await?.changed_files(run).await? {
                 Some(list) => body::content_response(StatusCode::OK, "application/octet-stream", list),
@@ -57,7 +57,7 @@ pub async fn serve(
                 body::json(&backup::capture(node, pods, sources, query.all("busy")).await?)
             }
             ("backup", _) => upgrade_and_copy(request, capture::take(name)?),
-            ("restore", _) => upgrade_and_copy(request, Volume::restore(settings, client, name).await?),
+            ("restore", _) => upgrade_and_copy(request, Volume::restore(settings, client, name, incoming[0]).await?),
             _ => not_found(),
         })
     };

@@ -38,6 +38,8 @@ pub const RESTIC_OPTIONS: [&str; 5] = [
 pub struct Contents {
     /// The disk usage of the volume's files.
     pub bytes: u64,
+    /// The size of the holes in its sparse files.
+    pub hole_bytes: u64,
     /// The number of files and directories.
     pub files: u64,
     /// Changes with the inode, size or change time of any file.

@@ -10,6 +10,7 @@ use backup_storage::s3::Folder;
 use host_setup::rest::Api;
 use host_setup::system::in_parallel;
 use k8s_openapi::api::core::v1::Node;
+use local_volumes::backups::{Listing, STORE_ROUTE};
 
 use super::record::BackupRecord;
 use super::repository::{RECORDS_DIR, Repository};
@@ -17,6 +18,8 @@ use super::store::{Place, Store};
 use crate::kubelets::Kubelets;
 use crate::objects::{self, print_progress};
 
+/// The directory of the encrypted cluster backups.
+pub(crate) const CLUSTER_DIR: &str = "cluster";
 /// How many requests to nodes run at a time.
 const CONCURRENT_REQUESTS: usize = 16;
 
@@ -164,6 +167,18 @@ impl Catalog {
         let answers = |node: &&Node| self.locations.iter().any(|it| it.store.node() == node.metadata.name.as_deref());
         self.nodes.iter().filter(answers).cloned().collect()
     }
+}
+
+/// Returns the PVs that have records on a node, and the names of the cluster backups there. Unlike a [`Catalog`], it
+/// keeps to the time limit of `api`.
+pub fn stored_on_node(api: &Api, key: &BackupKey, node: &str) -> anyhow::Result<BTreeSet<String>> {
+    let mut names = BTreeSet::new();
+    for dir in [RECORDS_DIR, CLUSTER_DIR] {
+        let path = format!("/api/v1/nodes/{node}/proxy/{STORE_ROUTE}/list?path={}/{dir}", key.directory());
+        let listing: Listing = serde_json::from_value(api.post(&path, &serde_json::Value::Null)?)?;
+        names.extend(listing.files.keys().filter_map(|name| name.split('/').next()).map(str::to_owned));
+    }
+    Ok(names)
 }
 
 /// Part of the error of a node that runs an earlier release.

@@ -222,6 +222,7 @@ impl GroupBackup<'_> {
                 time,
                 run: self.run.to_owned(),
                 bytes: member.contents.bytes,
+                hole_bytes: member.contents.hole_bytes,
                 files: member.contents.files,
                 fingerprint,
                 inconsistency: capture

@@ -69,8 +69,10 @@ impl Job<'_> {
         let catalog = Catalog::read(self.api, self.config)?;
         let (stores, name) = (catalog.stores_for(self.node)?, series.name(self.began));
         let store = group::choose(&stores, file.metadata()?.len(), last, |it| it.store.name() == last)?;
-        let (store, copy) =
-            (store.store.subdirectory("cluster"), bytes::Bytes::from(self.config.key.encrypt(&mut File::open(file)?)?));
+        let (store, copy) = (
+            store.store.subdirectory(catalog::CLUSTER_DIR),
+            bytes::Bytes::from(self.config.key.encrypt(&mut File::open(file)?)?),
+        );
         store.put(&name, copy.clone())?;
         ensure!(
             store.get(&name, 0..copy.len() as u64)? == copy,
@@ -182,6 +184,13 @@ impl Job<'_> {
         Ok(in_parallel(0..CONCURRENT_NODES, work).concat())
     }
 
+    /// Whether the volume's PVC has been deleted or moved since the run began.
+    fn has_ended(&self, Protected { record, .. }: &Protected) -> bool {
+        let is_current =
+            |claim: &serde_json::Value| api::meta::uid(claim) == record.claim_uid && !api::meta::is_deleting(claim);
+        self.api.find(&objects::claim_path(&record.claim)).is_ok_and(|claim| !claim.as_ref().is_some_and(is_current))
+    }
+
     /// Notes the result in the PV, deletes the backups that it has made obsolete, and returns its problem.
     fn conclude(
         &self,
@@ -193,6 +202,7 @@ impl Job<'_> {
         let (name, mut status) = (volume.record.name(), volume.status.clone());
         status.problem = match result {
             Ok(None) => return None,
+            Err(_) if self.has_ended(volume) => return None,
             Err(error) => Some(catalog::explain(&error)),
             Ok(Some(Saved { record, .. })) if !record.is_consistent() => record
                 .inconsistency

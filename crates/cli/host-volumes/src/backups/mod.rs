@@ -15,9 +15,9 @@ mod selection;
 mod store;
 
 pub(crate) use self::catalog::is_unreachable;
-pub use self::catalog::{Backup, Catalog, Config};
+pub use self::catalog::{Backup, Catalog, Config, stored_on_node};
 pub use self::job::{Job, is_limitation, protected_volumes};
 pub use self::record::{BackupRecord, newest_of_one_run};
-pub use self::restore::{is_unfinished_restore, new_volume_name};
+pub use self::restore::{is_unfinished_restore, new_volume_name, record_binding};
 pub use self::selection::{Protected, group_by_pods};
 pub use crate::objects::{claims as claims_of_pod, format_age};

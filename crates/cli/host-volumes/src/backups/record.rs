@@ -30,6 +30,8 @@ pub struct BackupRecord {
     pub snapshot: String,
     /// The disk usage of the volume's files.
     pub bytes: u64,
+    /// The size of the holes in its sparse files.
+    pub hole_bytes: u64,
     /// The number of files and directories.
     pub files: u64,
     /// The state of the volume's files, unless they could have changed unnoticed.
@@ -76,7 +78,7 @@ mod tests {
     #[test]
     fn a_stored_record_is_read() {
         let text = r#"{"volume":"pvc-1","number":2,"claim":"a/b","node":"n","isLocal":true,"time":"2027-01-09T00:00:00Z",
-            "run":"r","snapshot":"ab","bytes":3,"files":4,"fingerprint":5,"inconsistency":"why"}"#;
+            "run":"r","snapshot":"ab","bytes":3,"holeBytes":6,"files":4,"fingerprint":5,"inconsistency":"why"}"#;
         let record: BackupRecord = serde_json::from_str(text).expect("a record");
         assert_eq!(serde_json::json!(record), text.parse::<serde_json::Value>().expect("JSON"));
     }

@@ -127,7 +127,10 @@ impl Repository {
     pub fn prune(&self, retention: usize) -> anyhow::Result<bool> {
         let (records, errors) = self.records()?;
         // The snapshot of a record that cannot be read would look unused.
-        errors.into_iter().next().map_or(Ok(()), |error| Err(error.context("nothing was pruned")))?;
+        errors
+            .into_iter()
+            .next()
+            .map_or(Ok(()), |error| Err(error.context("a damaged record must be deleted first")))?;
         let (kept, expired) = split_expired(&records, retention);
         let is_full = kept.iter().filter(|record| record.is_consistent()).count() >= retention;
         // An interrupted run leaves a snapshot without a record, but so does the loss of a record.
@@ -152,7 +155,8 @@ impl Repository {
     /// Fills the new PV `target` on a node with a backup, and writes it to disk.
     pub fn restore(&self, record: &BackupRecord, node: &str, target: &str) -> anyhow::Result<()> {
         let (kubelets, gateway) = (&self.data.kubelets, Gateway::open(&self.data, Access::Read)?);
-        let end = CopyEndpoint { node, volume: target, operation: "restore".to_owned() };
+        let operation = format!("restore?bytes={}", record.bytes.saturating_add(record.hole_bytes));
+        let end = CopyEndpoint { node, volume: target, operation };
         let connection = kubelets.block_on(kubelets.open_stream(&end))?;
         let result = gateway.serve_node(connection, &self.request(Some(&record.snapshot)), &record.claim);
         let context = || format!("cannot restore {} from {}", record.name(), self.data.describe());

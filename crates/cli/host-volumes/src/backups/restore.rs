@@ -1,6 +1,7 @@
 //! Restores a backup into a new PV, for a PVC that does not exist yet.
 
 use std::cmp::Reverse;
+use std::time::Duration;
 
 use anyhow::{Context as _, ensure};
 use host_setup::rest::Api;
@@ -9,13 +10,15 @@ use k8s_openapi::api::core::v1::{
 };
 use k8s_openapi::api::storage::v1::StorageClass;
 use local_volumes::backups::RESTORED_FROM_ANNOTATION;
-use local_volumes::moves::{self, MOVE_SOURCE_ANNOTATION, VolumeSpace};
+use local_volumes::moves::{self, MOVE_SOURCE_ANNOTATION, REPLACES_ANNOTATION, VolumeSpace};
 use local_volumes::{VOLUME_TYPE, format_bytes};
 use serde_json::json;
 
 use super::catalog::{Backup, Catalog};
 use crate::inventory::PV_API_PATH;
 use crate::objects::{self, print_progress, volume_path};
+
+const BIND_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Returns the name for a new PV.
 pub fn new_volume_name() -> String {
@@ -27,6 +30,14 @@ pub fn is_unfinished_restore(volume: &PersistentVolume) -> bool {
     let is_restored =
         volume.metadata.annotations.as_ref().is_some_and(|all| all.contains_key(RESTORED_FROM_ANNOTATION));
     is_restored && moves::is_move_target(volume) && moves::reserved_pvc_name(volume).is_none()
+}
+
+/// Has a node record the PVC that a restored volume is bound to, so that deleting it at once leaves no orphan. Otherwise
+/// the node does so at its next check.
+pub fn record_binding(api: &Api, node: &str, volume: &str) {
+    let is_bound = || Ok((api.get(&volume_path(volume))?["status"]["phase"] == "Bound").then_some(()));
+    let _ = objects::wait(BIND_TIMEOUT, "the binding", is_bound)
+        .and_then(|()| objects::refresh_node_record(api, node, volume));
 }
 
 impl Catalog {
@@ -114,8 +125,12 @@ fn target_volume(
     let (mut class, kind) = (class.clone(), if backup.record.is_local { "local" } else { "hostPath" });
     class.metadata.annotations.get_or_insert_default().insert(VOLUME_TYPE.to_owned(), kind.to_owned());
     let mut volume = local_volumes::new_volume(name, &class, node, spec);
-    let marks =
-        [(MOVE_SOURCE_ANNOTATION, backup.record.volume.clone()), (RESTORED_FROM_ANNOTATION, backup.record.name())];
+    let marks = [
+        (MOVE_SOURCE_ANNOTATION, backup.record.volume.clone()),
+        (RESTORED_FROM_ANNOTATION, backup.record.name()),
+        // This names no PV, because the one that was backed up may still be in use.
+        (REPLACES_ANNOTATION, backup.record.name()),
+    ];
     volume.metadata.annotations.get_or_insert_default().extend(marks.map(|(key, value)| (key.to_owned(), value)));
     volume
 }

@@ -7,6 +7,7 @@ use k8s_openapi::api::core::v1::{
 use k8s_openapi::api::storage::v1::StorageClass;
 use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
 use local_volumes::VOLUME_TYPE;
+use local_volumes::backups::ENABLED_ANNOTATION;
 use local_volumes::moves::{MOVE_SOURCE_ANNOTATION, Move, REPLACES_ANNOTATION, placeholder_uid};
 use serde_json::{Value, json};
 
@@ -21,7 +22,7 @@ const TEMPLATE_SIZE_ANNOTATION: &str = "coxswain.io/template-storage";
 const MAX_REPLACED_PVS: usize = 32;
 
 fn is_annotation_copied(annotation: &str) -> bool {
-    !BINDING_PREFIXES.iter().any(|prefix| annotation.starts_with(prefix))
+    annotation == ENABLED_ANNOTATION || !BINDING_PREFIXES.iter().any(|prefix| annotation.starts_with(prefix))
 }
 
 /// Returns the target PV. It names a PVC UID that never exists, so it stays `Released` until the switch.
@@ -90,13 +91,11 @@ mod tests {
 
     #[test]
     fn the_new_pvc_keeps_what_users_set_and_forgets_the_old_binding() {
-        let annotations =
-            json!({"meta.helm.sh/release-name": "db", api::volumes::BOUND: "yes", api::volumes::SELECTED_NODE: "a"});
+        let annotations = json!({"meta.helm.sh/release-name": "db", ENABLED_ANNOTATION: "false", api::volumes::BOUND: "yes", api::volumes::SELECTED_NODE: "a"});
         let old = json!({"status": {}, "spec": {"volumeName": "pvc-old", "accessModes": ["ReadWriteOnce"]},
             "metadata": {"name": "x", "uid": "u", "annotations": annotations, "ownerReferences": [{"uid": "o"}]}});
         let new = replacement_pvc(&old, &state());
-        let metadata =
-            json!({"name": "x", "annotations": {"meta.helm.sh/release-name": "db"}, "ownerReferences": [{"uid": "o"}]});
+        let metadata = json!({"name": "x", "annotations": {"meta.helm.sh/release-name": "db", ENABLED_ANNOTATION: "false"}, "ownerReferences": [{"uid": "o"}]});
         assert_eq!(new["metadata"], metadata);
         let spec = json!({"volumeName": "pvc-new", "accessModes": ["ReadWriteOnce"], "storageClassName": "c",
             "resources": {"requests": {"storage": "2Gi"}}});

@@ -1,7 +1,9 @@
 //! The backups that leave their host: their key, and which data has no second copy.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::time::Duration;
 
 use anyhow::ensure;
 use backup_storage::key::BackupKey;
@@ -9,8 +11,9 @@ use backup_storage::s3::Folder;
 use backup_storage::settings::{self, Settings};
 use host_setup::files::{self, PRIVATE};
 use host_setup::rest::Api;
+use host_setup::system::in_parallel;
 use host_volumes::backups::{self, Config, Protected};
-use jiff::{SignedDuration, Timestamp};
+use jiff::SignedDuration;
 use local_volumes::backups::STORE_DIR;
 use serde_json::json;
 
@@ -25,6 +28,7 @@ const EXPORTED_ANNOTATION: &str = "coxswain.io/exported-backup-key";
 pub const EXPORT_ADVICE: &str =
     "run `kubeadm scheduled-backups export-key backup.key`, and keep that file outside the cluster";
 pub const RUN_ADVICE: &str = "run `kubeadm scheduled-backups run`";
+const LIST_TIMEOUT: Duration = Duration::from_secs(3);
 
 fn key() -> anyhow::Result<BackupKey> {
     BackupKey::derive(&files::text(paths::etc(CLUSTER_IDENTITY_FILE))?)
@@ -76,19 +80,28 @@ pub fn stored_on_host() -> Vec<PathBuf> {
 /// Returns each piece of data that has no current backup off its host, with the reason. No reason means that no run has
 /// come by yet.
 pub fn single_copies(host: &Host, api: &Api) -> anyhow::Result<Vec<(String, Option<String>)>> {
-    let (status, now) = (Status::read(&schedule::backup_series(host)?), api.server_time()?);
+    let (series, key, now) = (schedule::backup_series(host)?, key()?, api.server_time()?);
     let max_age = SignedDuration::try_from(Settings::read(settings::PATH.as_ref())?.max_age())?;
-    let cluster = (status.copy.is_empty() || status.copy_problem.is_some())
-        .then(|| ("the cluster's state".to_owned(), status.copy_problem));
-    let volumes = backups::protected_volumes(api)?.into_iter().filter_map(|volume| single_copy(volume, now, max_age));
-    Ok(cluster.into_iter().chain(volumes).collect())
-}
-
-fn single_copy(volume: Protected, now: Timestamp, max_age: SignedDuration) -> Option<(String, Option<String>)> {
-    let is_current = volume.status.time.is_some_and(|time| now.duration_since(time).abs() <= max_age);
-    let name = match volume.status.time {
-        Some(time) => format!("PVC {} (last backup {} ago)", volume.record.claim, backups::format_age(time, now)),
-        None => format!("PVC {}", volume.record.claim),
+    let (status, volumes) = (Status::read(&series), backups::protected_volumes(api)?);
+    // A node that stores backups may have been lost or reinstalled since.
+    let locations = volumes.iter().map(|volume| &volume.status.location).chain([&status.copy]);
+    let nodes = BTreeSet::from_iter(locations.filter_map(|location| location.strip_prefix("node ")));
+    let list = |node| (node, backups::stored_on_node(&api.with_timeout(LIST_TIMEOUT), &key, node).ok());
+    let stored = BTreeMap::from_iter(in_parallel(nodes, list));
+    let loss = |location: &str, name: &str| match stored.get(location.strip_prefix("node ")?)? {
+        None => Some(format!("its backups are on {location}, which is gone or does not answer")),
+        Some(names) => {
+            (!names.iter().any(|it| it.starts_with(name))).then(|| format!("{location} has lost its backups"))
+        }
     };
-    (volume.was_created && (!is_current || volume.status.problem.is_some())).then_some((name, volume.status.problem))
+    let problem = status.copy_problem.clone().or_else(|| loss(&status.copy, series.prefix()));
+    let cluster = (status.copy.is_empty() || problem.is_some()).then(|| ("the cluster's state".to_owned(), problem));
+    let describe = |Protected { record, status, was_created }: &Protected| {
+        let problem = status.problem.clone().or_else(|| loss(&status.location, record.name()));
+        let is_current = status.time.is_some_and(|time| now.duration_since(time).abs() <= max_age);
+        let age = status.time.map(|time| format!(" (last backup {} ago)", backups::format_age(time, now)));
+        (*was_created && (!is_current || problem.is_some()))
+            .then(|| (format!("PVC {}{}", record.claim, age.unwrap_or_default()), problem))
+    };
+    Ok(cluster.into_iter().chain(volumes.iter().filter_map(describe)).collect())
 }

@@ -169,7 +169,10 @@ fn list_volumes() -> anyhow::Result<()> {
         let record = &backup.record;
         let state =
             record.inconsistency.as_ref().map_or_else(|| "verified".to_owned(), |why| format!("INCONSISTENT: {why}"));
-        let (age, size) = (format_age(record.time, now), local_volumes::format_bytes(record.bytes));
+        let (age, size) = (
+            format!("{:.0} ({} ago)", record.time, format_age(record.time, now)),
+            local_volumes::format_bytes(record.bytes),
+        );
         [
             record.claim.clone(),
             record.name(),
@@ -182,7 +185,7 @@ fn list_volumes() -> anyhow::Result<()> {
     };
     print!(
         "{}",
-        table::render(["PVC", "BACKUP", "AGE", "SIZE", "STORED ON", "SNAPSHOT", "STATE"], all.iter().map(row))
+        table::render(["PVC", "BACKUP", "TAKEN", "SIZE", "STORED ON", "SNAPSHOT", "STATE"], all.iter().map(row))
     );
     Ok(())
 }

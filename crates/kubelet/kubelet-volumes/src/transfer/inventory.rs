@@ -83,6 +83,7 @@ pub fn scan(
         let own = u64::from_be_bytes(fingerprint("", path, found));
         contents.fingerprint = contents.fingerprint.wrapping_add(own);
         contents.bytes += found.blocks() * 512 / if found.is_dir() { 1 } else { found.nlink().max(1) };
+        contents.hole_bytes = contents.hole_bytes.saturating_add(found.len().saturating_sub(found.blocks() * 512));
         contents.files += 1;
         // A time in the future comes from a clock that has been corrected since.
         let is_recent = found.ctime() >= settled;

@@ -48,7 +48,10 @@ impl<'a> Volume<'a> {
     /// Fails unless the PV is a built-in volume of this node.
     pub async fn get(settings: &'a Settings, client: &kube::Client, name: &str) -> Result<Self> {
         let volumes = Api::<PersistentVolume>::all(client.clone());
-        let object = Box::pin(volumes.get(name)).await.map_err(|error| error.to_string())?;
+        let object = Box::pin(volumes.get(name)).await.map_err(|error| match error {
+            kube::Error::Api(status) => status.message,
+            error => error.to_string(),
+        })?;
         let record = Record::of(&object, &settings.node_name)
             .filter(|record| local_volumes::node_name(&object) == Some(&record.node))
             .ok_or_else(|| format!("{name} is not a built-in volume of node {}", settings.node_name))?;
@@ -182,9 +185,20 @@ impl<'a> Volume<'a> {
     }
 
     /// Empties the target of a restore, which an interrupted one may have filled, and prepares to write to it.
-    pub async fn restore(settings: &'a Settings, client: &kube::Client, name: &str) -> Result<Copy> {
+    /// `filled_bytes` is the size of the data without holes.
+    pub async fn restore(settings: &'a Settings, client: &kube::Client, name: &str, filled_bytes: u64) -> Result<Copy> {
         capacity::require_program("restic")?;
         let (volume, receiver) = Self::get_target(settings, client, name).await?;
+        if !restic::restores_holes().await {
+            let space = volume.prepare_move([filled_bytes, 0]).await?;
+            if filled_bytes > space.used_bytes.saturating_add(space.free_bytes) {
+                return Err(format!(
+                    "its restic would fill the holes of sparse files, and the volume has no room for {}; install restic \
+                     0.15 or later there",
+                    local_volumes::format_bytes(filled_bytes)
+                ));
+            }
+        }
         let start = move |view: PrivateMount| {
             let top = view.data_dir();
             let emptied = top.read_dir().and_then(|mut all| all.try_for_each(|entry| remove_tree(&entry?.path())));

@@ -124,7 +124,7 @@ impl Copy {
             }
             Program::Restore(_) => {
                 let snapshot = restic::configure(&mut command, dir, input).await?;
-                restic::restore(&mut command, &snapshot.ok_or(io::ErrorKind::InvalidInput)?).await?;
+                restic::restore(&mut command, &snapshot.ok_or(io::ErrorKind::InvalidInput)?).await;
             }
         }
         command.current_dir(dir).process_group(0);

@@ -30,10 +30,13 @@ pub fn backup(command: &mut Command, parent: Option<String>) {
     command.args(["backup", "data"]).arg(parent.map_or_else(|| "--force".to_owned(), |id| format!("--parent={id}")));
 }
 
-pub async fn restore(command: &mut Command, snapshot: &str) -> io::Result<()> {
+pub async fn restore(command: &mut Command, snapshot: &str) {
     command.args(["restore", snapshot, "--no-lock", "--target=.", "--include=/data"]);
-    // Debian 12 has restic 0.14, which lacks this option.
-    let help = Command::new("restic").args(["restore", "--help"]).output().await?;
-    command.args(String::from_utf8_lossy(&help.stdout).contains("--sparse").then_some("--sparse"));
-    Ok(())
+    command.args(restores_holes().await.then_some("--sparse"));
+}
+
+/// Whether sparse files are restored as such. restic 0.14, which Debian 12 has, fills their holes.
+pub async fn restores_holes() -> bool {
+    let help = Command::new("restic").args(["restore", "--help"]).output().await;
+    help.is_ok_and(|help| String::from_utf8_lossy(&help.stdout).contains("--sparse"))
 }

@@ -133,7 +133,12 @@ impl RecoverNode {
             }
             for node in self.nodes.iter().filter(|node| recovery.is_off[node.as_str()]) {
                 recovery.check_still_off(node)?;
-                stuck_pods(api, node)?.iter().try_for_each(|pod| force_delete(api, pod))?;
+                // Nothing would recreate a pod without a controller, so it stays until its volumes are recovered.
+                let left = preflight::claims_on(api, node, false)?;
+                let waits = |pod: &Value| {
+                    meta::controller(pod).is_none() && objects::claims(pod).any(|key| left.contains(&key))
+                };
+                stuck_pods(api, node)?.iter().filter(|pod| !waits(pod)).try_for_each(|pod| force_delete(api, pod))?;
             }
         }
         ensure!(failures.is_empty(), "{}", failures.join("\n"));
@@ -160,7 +165,16 @@ impl RecoverNode {
         let (api, catalog) = (recovery.api, &recovery.catalog);
         let (volumes, now) = (objects::list(api, PV_API_PATH)?, api.server_time()?);
         let (planned_pods, planned_bytes) = Default::default();
-        let mut planner = Planner { api, catalog, choices: &self.choices, volumes, now, planned_pods, planned_bytes };
+        let mut planner = Planner {
+            api,
+            catalog,
+            choices: &self.choices,
+            lost_nodes: &self.nodes,
+            volumes,
+            now,
+            planned_pods,
+            planned_bytes,
+        };
         let (mut plans, mut failures, mut rows) = (Vec::new(), Vec::new(), Vec::new());
         while let Some(key) = lost.first().cloned() {
             let keys =

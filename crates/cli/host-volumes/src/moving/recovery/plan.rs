@@ -6,8 +6,8 @@ use anyhow::{Context as _, anyhow, ensure};
 use api::meta;
 use host_setup::rest::Api;
 use k8s_openapi::api::core::v1::{Node, PersistentVolume};
-use local_volumes::backups::RESTORED_FROM_ANNOTATION;
-use local_volumes::moves::MOVE;
+use local_volumes::backups::{RESTORED_FROM_ANNOTATION, STATUS_ANNOTATION, Status};
+use local_volumes::moves::{MOVE, REPLACES_ANNOTATION};
 use local_volumes::{Record, format_bytes};
 use serde_json::Value;
 
@@ -46,6 +46,7 @@ pub struct Planner<'a> {
     pub api: &'a Api,
     pub catalog: &'a Catalog,
     pub choices: &'a Choices,
+    pub lost_nodes: &'a [String],
     pub volumes: Vec<PersistentVolume>,
     pub now: jiff::Timestamp,
     /// The pods of the groups that are already planned, with their new nodes.
@@ -98,7 +99,10 @@ impl<'a> Planner<'a> {
             member.state.node.clone_from(&name);
             let mut target = manifests::target_pv(&member.state, (&member.claim, &member.source), &class, node);
             let origin = copy.as_ref().map(DataCopy::name).unwrap_or_default();
-            target.metadata.annotations.get_or_insert_default().insert(RESTORED_FROM_ANNOTATION.to_owned(), origin);
+            let annotations = target.metadata.annotations.get_or_insert_default();
+            annotations.insert(RESTORED_FROM_ANNOTATION.to_owned(), origin);
+            // An empty volume continues no data, so its backups must never replace those of the lost one.
+            annotations.retain(|key, _| copy.is_some() || key != REPLACES_ANNOTATION);
             preflight::check_admission(self.api, &member, &target)?;
             jobs.push(Job {
                 api: self.api,
@@ -113,9 +117,24 @@ impl<'a> Planner<'a> {
         Ok(GroupPlan { jobs, copies })
     }
 
+    /// Fails if an older copy, or none, would be used only because a store is down.
+    fn check_last_backup_is_reachable(&self, volume: &PersistentVolume) -> anyhow::Result<()> {
+        let annotation = volume.metadata.annotations.as_ref().and_then(|all| all.get(STATUS_ANNOTATION));
+        let location = Status::parse(annotation.map(String::as_str)).location;
+        let Some((store, why)) = self.catalog.unavailable.iter().find(|(store, _)| store.name() == location) else {
+            return Ok(());
+        };
+        ensure!(
+            self.lost_nodes.iter().any(|lost| store.node() == Some(lost)) || self.choices.before.is_some(),
+            "its last backup is on {location}: {why}. Bring that back. If it is lost too, name it as well, or pass --before"
+        );
+        Ok(())
+    }
+
     fn choose_copies(&self, members: &[PlannedMove]) -> anyhow::Result<Vec<Option<DataCopy>>> {
         let mut usable = Vec::new();
         for PlannedMove { key, source, .. } in members {
+            self.check_last_backup_is_reachable(source)?;
             let mut all =
                 copies::find(self.catalog, &self.volumes, &Record::of(source, "").context("its PV is invalid")?)?;
             all.retain(|copy| self.choices.before.is_none_or(|limit| copy.time < limit));
