@@ -48,7 +48,7 @@ impl Api {
     /// Returns a client on the same connection whose requests have this time limit, and no limit on their total.
     #[must_use]
     pub fn with_timeout(&self, timeout: Duration) -> Self {
-        Self { timeout, ..Self::new(self.client.clone()) }
+        Self { timeout, context: self.context.clone(), ..Self::new(self.client.clone()) }
     }
 
     /// Limits the total time of this client's writes. One that times out fails with [`Refused`], because a

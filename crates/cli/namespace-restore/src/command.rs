@@ -208,7 +208,7 @@ fn print_plan(plan: &Plan, unreadable: &[String], options: &Options, now: Timest
         let flags = format!("--pvc {claim} --volume {}", volume.name);
         log.line(&format!("Not used: {}. To restore it, pass {flags} [--as NEW_NAME]", volume.describe(now)));
     }
-    if plan.steps.iter().any(|step| step.action == Action::Blocked && step.id.is(PVC)) {
+    if options.volume.is_none() && plan.steps.iter().any(|step| step.action == Action::Blocked && step.id.is(PVC)) {
         log.line("To go on without the data of blocked PVCs, pass --allow-empty-volumes.");
     }
 }

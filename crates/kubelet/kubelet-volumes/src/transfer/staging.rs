@@ -106,9 +106,10 @@ impl Staging {
         let (target, list_path) = (self.view.data_dir(), self.view.work_dir().join("large-files"));
         let mut list = io::BufWriter::new(File::create(&list_path).map_err(path_error(&list_path))?);
         let (mut settled, is_first) = (Vec::new(), !target.read_dir().is_ok_and(|mut all| all.next().is_some()));
-        let complete = self.complete.take();
+        let (complete, mut has_large_files) = (self.complete.take(), false);
         let scan = inventory::scan(source, synced, |path, found, fingerprint| {
             settled.extend(fingerprint);
+            has_large_files |= found.len() >= LARGE_FILE_BYTES;
             if fingerprint.is_some_and(|it| self.copied.binary_search(&it).is_ok()) {
                 return Ok(());
             }
@@ -122,16 +123,20 @@ impl Staging {
         let scan = scan.and_then(|scan| list.flush().map(|()| scan)).map_err(|error| error.to_string())?;
         settled.sort_unstable();
         self.copied = settled;
-        let is_whole = complete == Some(scan.contents.fingerprint) || self.copy(source, &list_path, deadline)?;
+        let is_whole = complete == Some(scan.contents.fingerprint)
+            || (self.copy(source, &list_path, deadline)? && (deadline.is_some() || !has_large_files));
         self.complete = (is_whole && scan.is_settled).then_some(scan.contents.fingerprint);
         Ok(scan)
     }
 
-    /// Returns whether every file was copied.
+    /// Returns whether rsync had no errors.
     fn copy(&self, source: &Path, list: &Path, deadline: Option<Instant>) -> Result<bool> {
         let log = self.view.work_dir().join("errors");
         let mut command = Command::new("sh");
-        command.args(["-c", COPY_SCRIPT, "sh"]).args([source, &self.view.data_dir(), list]).arg(EXACT_COPY);
+        command.args(["-c", COPY_SCRIPT, "sh"]).args([source, &self.view.data_dir(), list]);
+        // While the pods run, rsync would rewrite each large file that has changed since `cp`, and so undo its reflink.
+        let limit = if deadline.is_some() { String::new() } else { format!("--max-size={}", LARGE_FILE_BYTES - 1) };
+        command.arg(format!("{EXACT_COPY} {limit}"));
         command.process_group(0).stdin(Stdio::piped()).stderr(File::create(&log).map_err(path_error(&log))?);
         let mut child = command.spawn().map_err(|error| format!("failed to run sh: {error}"))?;
         let is_late = || deadline.is_some_and(|deadline| Instant::now() >= deadline);
