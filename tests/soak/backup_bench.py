@@ -80,6 +80,10 @@ def repository_bytes(cluster: SmallCluster) -> int:
     return int(cluster.sh(f"du -sbc {STORE}/*/{{volumes,records}} | tail -n 1").split()[0])
 
 
+def digest(cluster: SmallCluster, host: str, path: str) -> str:
+    return cluster.sh(f"tar -C {path} --sort=name -c . | cksum", host)
+
+
 def compare(cluster: SmallCluster, name: str, gigabytes: int | None) -> None:
     """Both sides take their first backup, so each creates a repository. Ours also backs up the cluster."""
     path = fill(cluster, gigabytes)
@@ -88,16 +92,21 @@ def compare(cluster: SmallCluster, name: str, gigabytes: int | None) -> None:
     cluster.sh("rm -r /srv/peer/copy", NODE)
     peer_restore = timed(cluster, f"{RESTIC} restore latest --target /srv/peer/restored; sync -f /srv", NODE)
     cluster.sh(f"rm -r /srv/peer; touch {path}/changed", NODE)
-    busy = timed(cluster, f"{BACKUP} | grep 'were paused'")
+    busy = timed(cluster, f"{BACKUP} 2>&1 | grep 'were paused'")
     forget_backups(cluster)
     time.sleep(IDLE_SECONDS)
     idle, size = timed(cluster, BACKUP), repository_bytes(cluster)
     again, growth = timed(cluster, BACKUP), repository_bytes(cluster) / size - 1
     report(data=name, peer_s=peer, idle_s=idle, idle_ratio=idle / peer, busy_s=busy, busy_ratio=busy / peer)
     report(data=name, unchanged_s=again, unchanged_growth_percent=f"{100 * growth:.4f}")
-    restore = timed(cluster, "kubeadm restore-namespace default --pvc data --as copy --force")
-    cluster.sh(f"diff -rq {path} /var/lib/coxswain-volumes/{cluster.volume_of('default', 'copy')}", NODE)
-    report(data=name, peer_restore_s=peer_restore, restore_s=restore, restore_ratio=restore / peer_restore)
+    # The control-plane node stores the backups. It gets the restored volume once the worker is cordoned.
+    for host, claim in [(NODE, "remote"), ("cp-1", "local")]:
+        restore = timed(cluster, f"kubeadm restore-namespace default --pvc data --as {claim} --force")
+        restored = f"/var/lib/coxswain-volumes/{cluster.volume_of('default', claim)}"
+        require(digest(cluster, host, restored) == digest(cluster, NODE, path), "the restored files differ")
+        report(data=name, repository=claim, peer_s=peer_restore, restore_s=restore, ratio=restore / peer_restore)
+        cluster.sh(f"kubectl cordon {NODE}")
+    cluster.sh(f"kubectl uncordon {NODE}")
     empty(cluster)
 
 
@@ -149,7 +158,7 @@ def main() -> None:
             offline.serve(Images(work / "pause", work / "blobs"))
             cluster.init()
             cluster.join(NODE)
-            cluster.sh(f"kubectl annotate node {NODE} local.coxswain.io/keep-deleted=0")
+            cluster.sh(f"kubectl annotate node --all local.coxswain.io/keep-deleted=0")
             eventually(lambda: cluster.sh("kubectl get serviceaccount default"))
             if only in ("", "large"):
                 compare(cluster, f"{gigabytes} GB", gigabytes)

@@ -1,10 +1,14 @@
 //! Calls kubelets through the API server's node proxy, which authenticates, authorizes and encrypts both connections.
+//! On a control-plane host, they can also be called directly, which keeps bulk data out of the API server.
 
+use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, anyhow, bail, ensure};
 use bytes::Bytes;
 use client::kube::client::Body;
+use client::kubeconfig::Kubeconfig;
 use daemon::CancellationToken;
 use host_setup::rest::Api;
 use host_setup::system::RUNTIME;
@@ -12,6 +16,7 @@ use http::{Request, Response, StatusCode, header};
 use http_body_util::{BodyExt as _, Limited};
 use hyper::upgrade::Upgraded;
 use hyper_util::rt::TokioIo;
+use k8s_openapi::api::core::v1::Node;
 use local_volumes::moves::{DATA_FRAME, MAX_FRAME_BYTES, MAX_LIST_BYTES, PROTOCOL, Progress, ROUTE};
 use serde::de::DeserializeOwned;
 use serde_json::Value;
@@ -26,13 +31,39 @@ const PROBE_INTERVAL: Duration = Duration::from_secs(5);
 /// The messages of transient errors, and how long they are retried.
 const TRANSIENT_ERRORS: [&str; 3] = ["a pod still uses", "timed out accessing", "no relationship found"];
 const RETRY_TIMEOUT: Duration = Duration::from_secs(60);
+const DIRECT_TIMEOUT: Duration = Duration::from_secs(3);
 const RETRY_INTERVAL: Duration = Duration::from_millis(100);
 
 #[derive(Clone)]
 pub struct Kubelets {
     client: client::kube::Client,
+    /// The clients of the kubelets that are called directly, by node name.
+    direct: Arc<BTreeMap<String, client::kube::Client>>,
     /// Cancelled by a signal, after which the command lets pods start again before it exits.
     pub interrupted: CancellationToken,
+}
+
+/// The PEM files with which the API server connects to kubelets.
+#[derive(Clone)]
+pub struct KubeletCredentials {
+    pub ca: String,
+    pub certificate: String,
+    pub key: String,
+}
+
+impl KubeletCredentials {
+    /// Returns `None` unless the kubelet answers at the node's internal address. The API server may be set up otherwise.
+    pub(crate) fn connect(&self, node: &Node) -> Option<client::kube::Client> {
+        let status = node.status.as_ref()?;
+        let address = status.addresses.iter().flatten().find(|it| it.type_ == "InternalIP")?.address.parse().ok()?;
+        let port = status.daemon_endpoints.as_ref()?.kubelet_endpoint.as_ref()?.port.try_into().ok()?;
+        let server = format!("https://{}", std::net::SocketAddr::new(address, port)).parse().ok()?;
+        let identity = (self.certificate.as_bytes(), self.key.as_bytes());
+        let api =
+            Api::with_static_credentials(Kubeconfig::from_pem(server, Some(self.ca.as_bytes()), Some(identity)).ok()?)
+                .ok()?;
+        api.with_timeout(DIRECT_TIMEOUT).get("/healthz").and_then(|_| api.upgradable_client()).ok()
+    }
 }
 
 /// One side of a copy.
@@ -44,7 +75,13 @@ pub struct CopyEndpoint<'a> {
 
 impl Kubelets {
     pub fn new(api: &Api) -> anyhow::Result<Self> {
-        Ok(Self { client: api.upgradable_client()?, interrupted: CancellationToken::new() })
+        Ok(Self { client: api.upgradable_client()?, direct: Arc::default(), interrupted: CancellationToken::new() })
+    }
+
+    /// Calls these nodes with their own clients.
+    #[must_use]
+    pub fn with_direct_clients(self, direct: BTreeMap<String, client::kube::Client>) -> Self {
+        Self { direct: Arc::new(direct), ..self }
     }
 
     /// Makes signals interrupt the operations, instead of ending the process.
@@ -94,13 +131,17 @@ impl Kubelets {
 
     async fn send(&self, node: &str, path: &str, body: Bytes, upgrades: bool) -> anyhow::Result<Response<Body>> {
         let began = Instant::now();
+        let (client, path) = match self.direct.get(node) {
+            Some(client) => (client, format!("/{path}")),
+            None => (&self.client, format!("/api/v1/nodes/{node}/proxy/{path}")),
+        };
         loop {
-            let mut request = Request::post(format!("/api/v1/nodes/{node}/proxy/{path}"));
+            let mut request = Request::post(&path);
             if upgrades {
                 request = request.header(header::CONNECTION, "Upgrade").header(header::UPGRADE, PROTOCOL);
             }
             let response = tokio::select! {
-                response = self.client.send(request.body(Body::from(body.clone()))?) => response?,
+                response = client.send(request.body(Body::from(body.clone()))?) => response.with_context(|| format!("node {node}"))?,
                 () = self.wait_until_unreachable(node) => bail!("node {node} does not respond"),
             };
             let status = response.status();
@@ -160,6 +201,8 @@ impl Kubelets {
 
 async fn read(response: Response<Body>, limit: usize) -> anyhow::Result<Vec<u8>> {
     let (mut body, mut bytes) = (Limited::new(response.into_body(), limit), Vec::new());
+    // Pages that stay unused cost nothing, unlike the copies of a growing buffer.
+    bytes.reserve(limit.min(32 << 20));
     while let Some(frame) = timeout(IDLE_TIMEOUT, body.frame()).await.context("the node stopped responding")? {
         bytes.extend_from_slice(&frame.map_err(|error| anyhow!(error))?.into_data().unwrap_or_default());
     }

@@ -57,7 +57,10 @@ pub async fn serve(
                 body::json(&backup::capture(node, pods, sources, query.all("busy")).await?)
             }
             ("backup", _) => upgrade_and_copy(request, capture::take(name)?),
-            ("restore", _) => upgrade_and_copy(request, Volume::restore(settings, client, name, incoming[0]).await?),
+            ("restore", _) => upgrade_and_copy(
+                request,
+                Volume::restore(settings, client, name, incoming[0], query.get("repository")).await?,
+            ),
             _ => not_found(),
         })
     };

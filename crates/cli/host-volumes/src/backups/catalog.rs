@@ -15,7 +15,7 @@ use local_volumes::backups::{Listing, STORE_ROUTE};
 use super::record::BackupRecord;
 use super::repository::{RECORDS_DIR, Repository};
 use super::store::{Place, Store};
-use crate::kubelets::Kubelets;
+use crate::kubelets::{KubeletCredentials, Kubelets};
 use crate::objects::{self, print_progress};
 
 /// The directory of the encrypted cluster backups.
@@ -23,11 +23,12 @@ pub(crate) const CLUSTER_DIR: &str = "cluster";
 /// How many requests to nodes run at a time.
 const CONCURRENT_REQUESTS: usize = 16;
 
-/// The key and the bucket of a cluster's backups.
+/// The key, the bucket and the credentials for a cluster's backups.
 #[derive(Clone)]
 pub struct Config {
     pub key: BackupKey,
     pub s3: Option<Arc<Folder>>,
+    pub kubelet_credentials: KubeletCredentials,
 }
 
 /// A store that has answered.
@@ -88,7 +89,11 @@ pub(crate) fn is_unreachable(node: &Node) -> bool {
 impl Catalog {
     /// Asks every store for its repositories. Fails only if the Nodes cannot be listed.
     pub fn read(api: &Api, config: &Config) -> anyhow::Result<Self> {
-        let (kubelets, nodes) = (Kubelets::new(api)?, objects::list::<Node>(api, "/api/v1/nodes")?);
+        let nodes = objects::list::<Node>(api, "/api/v1/nodes")?;
+        let reporting = Vec::from_iter(nodes.iter().filter(|node| !is_unreachable(node)));
+        let connect = |node: &&Node| node.metadata.name.clone().zip(config.kubelet_credentials.connect(node));
+        let direct = reporting.chunks(CONCURRENT_REQUESTS).flat_map(|batch| in_parallel(batch, connect)).flatten();
+        let kubelets = Kubelets::new(api)?.with_direct_clients(direct.collect());
         let places = nodes
             .iter()
             .map(|node| (Place::Node(node.metadata.name.clone().unwrap_or_default()), is_unreachable(node)));

@@ -91,8 +91,10 @@ impl Gateway {
         label: &str,
     ) -> anyhow::Result<Progress> {
         let mut print = progress_printer();
-        let show = |_: &Progress| {
-            print(&format!("  {label}: {} transferred", local_volumes::format_bytes(self.transferred_bytes())))
+        let began = std::time::Instant::now();
+        let show = |_: &Progress| match self.transferred_bytes() {
+            0 => print(&format!("  {label}: {} s", began.elapsed().as_secs())),
+            bytes => print(&format!("  {label}: {} transferred", local_volumes::format_bytes(bytes))),
         };
         let relay = async {
             let (from_node, mut to_node) = io::split(connection);

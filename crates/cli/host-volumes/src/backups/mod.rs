@@ -20,4 +20,5 @@ pub use self::job::{Job, is_limitation, protected_volumes};
 pub use self::record::{BackupRecord, newest_of_one_run};
 pub use self::restore::{is_unfinished_restore, new_volume_name, record_binding};
 pub use self::selection::{Protected, group_by_pods};
+pub use crate::kubelets::KubeletCredentials;
 pub use crate::objects::{claims as claims_of_pod, format_age};

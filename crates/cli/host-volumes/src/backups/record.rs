@@ -66,7 +66,7 @@ pub fn split_expired(records: &[BackupRecord], retention: usize) -> (Vec<&Backup
 pub fn newest_of_one_run<'a, T>(copies: &'a [Vec<T>], run: impl Fn(&T) -> &str) -> (Vec<Option<&'a T>>, bool) {
     let present = || copies.iter().filter(|own| !own.is_empty());
     let is_common = |wanted: &&str| present().all(|own| own.iter().any(|copy| run(copy) == *wanted));
-    let common = present().next().and_then(|own| own.iter().map(|copy| run(copy)).find(is_common));
+    let common = present().next().and_then(|own| own.iter().map(&run).find(is_common));
     let choose = |own: &'a Vec<T>| own.iter().find(|copy| common.is_none_or(|wanted| run(copy) == wanted));
     (copies.iter().map(choose).collect(), common.is_some() || present().next().is_none())
 }

@@ -155,7 +155,8 @@ impl Repository {
     /// Fills the new PV `target` on a node with a backup, and writes it to disk.
     pub fn restore(&self, record: &BackupRecord, node: &str, target: &str) -> anyhow::Result<()> {
         let (kubelets, gateway) = (&self.data.kubelets, Gateway::open(&self.data, Access::Read)?);
-        let operation = format!("restore?bytes={}", record.bytes.saturating_add(record.hole_bytes));
+        let own = if self.data.node() == Some(node) { &*self.data.dir } else { "" };
+        let operation = format!("restore?bytes={}&repository={own}", record.bytes.saturating_add(record.hole_bytes));
         let end = CopyEndpoint { node, volume: target, operation };
         let connection = kubelets.block_on(kubelets.open_stream(&end))?;
         let result = gateway.serve_node(connection, &self.request(Some(&record.snapshot)), &record.claim);

@@ -12,7 +12,7 @@ use backup_storage::settings::{self, Settings};
 use host_setup::files::{self, PRIVATE};
 use host_setup::rest::Api;
 use host_setup::system::in_parallel;
-use host_volumes::backups::{self, Config, Protected};
+use host_volumes::backups::{self, Config, KubeletCredentials, Protected};
 use jiff::SignedDuration;
 use local_volumes::backups::STORE_DIR;
 use serde_json::json;
@@ -35,7 +35,15 @@ fn key() -> anyhow::Result<BackupKey> {
 }
 
 pub fn config(settings: &Settings) -> anyhow::Result<Config> {
-    Ok(Config { key: key()?, s3: settings.s3.as_ref().map(Folder::new).transpose()?.map(Arc::new) })
+    let read = |name: &str| files::text(paths::etc(&format!("pki/{name}")));
+    let [certificate, client_key] =
+        ["crt", "key"].map(|end| read(&format!("apiserver-kubelet-client.{end}")).unwrap_or_default());
+    let kubelet_credentials = KubeletCredentials { ca: read("ca.crt")?, certificate, key: client_key };
+    Ok(Config {
+        kubelet_credentials,
+        key: key()?,
+        s3: settings.s3.as_ref().map(Folder::new).transpose()?.map(Arc::new),
+    })
 }
 
 /// Returns the configuration of this control-plane node.

@@ -123,7 +123,7 @@ fn catch_up(sources: &mut [Source], result: &mut Capture) -> Result<()> {
         for source in sources.iter_mut().filter(|source| source.staging.is_some()) {
             match source.update(None) {
                 Err(error) if error.contains(NO_ROOM) => (source.staging, result.not_copied) = (None, Some(error)),
-                updated => drop(updated?),
+                updated => _ = updated?,
             }
         }
         if began.elapsed() < QUICK_ROUND {

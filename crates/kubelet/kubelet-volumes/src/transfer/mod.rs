@@ -19,7 +19,7 @@ use k8s_openapi::api::core::v1::PersistentVolume;
 use kube::api::Api;
 use kubelet_config::settings::Settings;
 use local_volumes::Record;
-use local_volumes::backups::Contents;
+use local_volumes::backups::{Contents, STORE_DIR, is_store_path};
 use local_volumes::moves::{self, Move, Phase, VolumeSpace};
 use podsync::volume_pressure::BytesAndInodes;
 
@@ -185,10 +185,17 @@ impl<'a> Volume<'a> {
     }
 
     /// Empties the target of a restore, which an interrupted one may have filled, and prepares to write to it.
-    /// `filled_bytes` is the size of the data without holes.
-    pub async fn restore(settings: &'a Settings, client: &kube::Client, name: &str, filled_bytes: u64) -> Result<Copy> {
+    /// `filled_bytes` is the size of the data without holes. `repository` is its path in this node's store, if it is there.
+    pub async fn restore(
+        settings: &'a Settings,
+        client: &kube::Client,
+        name: &str,
+        filled_bytes: u64,
+        repository: Option<&str>,
+    ) -> Result<Copy> {
         capacity::require_program("restic")?;
         let (volume, receiver) = Self::get_target(settings, client, name).await?;
+        let repository = repository.filter(|path| is_store_path(path)).map(|path| PathBuf::from(STORE_DIR).join(path));
         if !restic::restores_holes().await {
             let space = volume.prepare_move([filled_bytes, 0]).await?;
             if filled_bytes > space.used_bytes.saturating_add(space.free_bytes) {
@@ -202,7 +209,7 @@ impl<'a> Volume<'a> {
         let start = move |view: PrivateMount| {
             let top = view.data_dir();
             let emptied = top.read_dir().and_then(|mut all| all.try_for_each(|entry| remove_tree(&entry?.path())));
-            emptied.map_err(path_error(&top)).map(|()| Copy::new(view, Program::Restore(receiver)))
+            emptied.map_err(path_error(&top)).map(|()| Copy::new(view, Program::Restore(receiver, repository)))
         };
         volume.with_private_mount(true, start).await
     }

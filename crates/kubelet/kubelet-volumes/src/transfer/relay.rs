@@ -1,12 +1,14 @@
 //! Runs rsync or restic on a volume, and relays its protocol over an upgraded connection.
 
+use std::path::PathBuf;
 use std::process::Stdio;
 use std::time::Duration;
 
 use daemon::CancellationToken;
 use kubelet_common::blocking;
 use local_volumes::backups::NO_ROOM;
-use local_volumes::moves::{CLIENT_SCRIPT, DATA_FRAME, PROGRESS_FRAME, Progress};
+use local_volumes::moves::{CLIENT_SCRIPT, DATA_FRAME, MAX_FRAME_BYTES, PROGRESS_FRAME, Progress};
+use nix::fcntl::{FcntlArg, fcntl};
 use nix::sys::signal::{Signal, killpg};
 use nix::unistd::Pid;
 use serde_json::json;
@@ -21,7 +23,8 @@ use super::staging::StagingDir;
 use super::{inventory, restic};
 use crate::provisioned::receivers::ReceiverGuard;
 
-const BUFFER_BYTES: usize = 64 << 10;
+const BUFFER_BYTES: usize = MAX_FRAME_BYTES;
+const PIPE_BYTES: i32 = 1 << 20;
 const HEARTBEAT: Duration = Duration::from_secs(1);
 /// How long the last frame may take to send.
 const LAST_FRAME_TIMEOUT: Duration = Duration::from_secs(10);
@@ -47,7 +50,8 @@ pub(super) enum Program {
     Send,
     Receive(Pass, ReceiverGuard),
     Backup(Origin),
-    Restore(ReceiverGuard),
+    /// With the path of the repository, if this node stores it.
+    Restore(ReceiverGuard, Option<PathBuf>),
 }
 
 /// The state of the data after the program has exited.
@@ -77,7 +81,7 @@ impl Copy {
         let mut input = io::BufReader::with_capacity(BUFFER_BYTES, input);
         let token = match &self.program {
             Program::Send => CancellationToken::new(),
-            Program::Receive(_, receiver) | Program::Restore(receiver) => receiver.token.clone(),
+            Program::Receive(_, receiver) | Program::Restore(receiver, _) => receiver.token.clone(),
             Program::Backup(origin) => origin.token(),
         };
         let mut parser = Parser::default();
@@ -122,9 +126,10 @@ impl Copy {
                 let snapshot = restic::configure(&mut command, dir, input).await?;
                 restic::backup(&mut command, snapshot.filter(|_| matches!(origin, Origin::InPlace(_))));
             }
-            Program::Restore(_) => {
+            Program::Restore(_, repository) => {
                 let snapshot = restic::configure(&mut command, dir, input).await?;
-                restic::restore(&mut command, &snapshot.ok_or(io::ErrorKind::InvalidInput)?).await;
+                restic::restore(&mut command, &snapshot.ok_or(io::ErrorKind::InvalidInput)?, repository.as_deref())
+                    .await;
             }
         }
         command.current_dir(dir).process_group(0);
@@ -160,6 +165,9 @@ async fn relay_until_exit(
     let (Some(mut stdin), Some(mut stdout), Some(mut stderr), Some(id)) = streams else {
         return Err(io::ErrorKind::BrokenPipe.into());
     };
+    // Larger pipes save context switches. The default size works too.
+    let size = || FcntlArg::F_SETPIPE_SZ(PIPE_BYTES);
+    let _ = (fcntl(&stdin, size()), fcntl(&stdout, size()));
     let feed = async {
         let _ = io::copy_buf(input, &mut stdin).await;
         drop(stdin);

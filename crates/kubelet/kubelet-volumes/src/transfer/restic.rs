@@ -30,7 +30,11 @@ pub fn backup(command: &mut Command, parent: Option<String>) {
     command.args(["backup", "data"]).arg(parent.map_or_else(|| "--force".to_owned(), |id| format!("--parent={id}")));
 }
 
-pub async fn restore(command: &mut Command, snapshot: &str) {
+/// A `repository` on this node is read in place of the one on the connection.
+pub async fn restore(command: &mut Command, snapshot: &str, repository: Option<&Path>) {
+    if let Some(path) = repository {
+        command.arg("--repo").arg(path);
+    }
     command.args(["restore", snapshot, "--no-lock", "--target=.", "--include=/data"]);
     command.args(restores_holes().await.then_some("--sparse"));
 }

@@ -39,6 +39,14 @@ impl DataCopy {
         }
     }
 
+    /// Returns the node that has the copy, unless it is in S3.
+    pub fn node(&self) -> Option<&str> {
+        match &self.origin {
+            Origin::Backup(backup) => backup.repository.data.node(),
+            Origin::OldCopy { node, .. } => Some(node),
+        }
+    }
+
     pub fn describe(&self) -> String {
         match &self.origin {
             Origin::Backup(backup) => {

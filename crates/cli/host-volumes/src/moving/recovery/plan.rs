@@ -21,7 +21,8 @@ use crate::objects::{self, format_age, print_progress};
 /// The user's choices.
 #[derive(Debug, clap::Args)]
 pub struct Choices {
-    /// Node for the volumes, even if their pods do not fit there [default: the suitable one with the most room]
+    /// Node for the volumes, even if their pods do not fit there [default: a suitable one that has their copies, or
+    /// else the most room]
     #[arg(long, value_name = "NODE")]
     to_node: Option<String>,
     /// Use only copies from before this time, such as 2027-01-31T12:00:00Z
@@ -84,7 +85,9 @@ impl<'a> Planner<'a> {
             // A node reports no room for a directory that it does not know.
             ensure!(free == 0 || bytes <= left, "node {name} has room for only {}", format_bytes(left));
             let why = unfit.get(name).filter(|_| self.choices.to_node.is_none());
-            why.map_or(Ok(left), |why| Err(anyhow!("node {name}: {why} (--to-node uses it anyway)")))
+            // A restore is quickest on the node that stores the backups.
+            let rank = if copies.iter().flatten().any(|copy| copy.node() == Some(name)) { u64::MAX } else { left };
+            why.map_or(Ok(rank), |why| Err(anyhow!("node {name}: {why} (--to-node uses it anyway)")))
         };
         let node = match &self.choices.to_node {
             Some(name) => {
