@@ -90,8 +90,7 @@ def compare(cluster: SmallCluster, name: str, gigabytes: int | None) -> None:
     steps = f"{RESTIC} init; rsync -aHAX {path}/ /srv/peer/copy; {RESTIC} backup /srv/peer/copy; {RESTIC} check"
     peer = timed(cluster, f"mkdir -p /srv/peer; {steps}", NODE)
     cluster.sh("rm -r /srv/peer/copy", NODE)
-    peer_restore = timed(cluster, f"{RESTIC} restore latest --target /srv/peer/restored; sync -f /srv", NODE)
-    cluster.sh(f"rm -r /srv/peer; touch {path}/changed", NODE)
+    cluster.sh(f"touch {path}/changed", NODE)
     busy = timed(cluster, f"{BACKUP} 2>&1 | grep 'were paused'")
     forget_backups(cluster)
     time.sleep(IDLE_SECONDS)
@@ -99,14 +98,20 @@ def compare(cluster: SmallCluster, name: str, gigabytes: int | None) -> None:
     again, growth = timed(cluster, BACKUP), repository_bytes(cluster) / size - 1
     report(data=name, peer_s=peer, idle_s=idle, idle_ratio=idle / peer, busy_s=busy, busy_ratio=busy / peer)
     report(data=name, unchanged_s=again, unchanged_growth_percent=f"{100 * growth:.4f}")
+    cluster.sh(f"{RESTIC} restore latest --target /srv/peer/restored; rm -r /srv/peer/restored", NODE)
     # The control-plane node stores the backups. It gets the restored volume once the worker is cordoned.
     for host, claim in [(NODE, "remote"), ("cp-1", "local")]:
+        # Each side follows a deletion of the same size, because a virtual machine is slower to write to new memory.
+        peer_restore = timed(cluster, f"{RESTIC} restore latest --target /srv/peer/restored; sync -f /srv", NODE)
+        cluster.sh("rm -r /srv/peer/restored", NODE)
         restore = timed(cluster, f"kubeadm restore-namespace default --pvc data --as {claim} --force")
         restored = f"/var/lib/coxswain-volumes/{cluster.volume_of('default', claim)}"
         require(digest(cluster, host, restored) == digest(cluster, NODE, path), "the restored files differ")
         report(data=name, repository=claim, peer_s=peer_restore, restore_s=restore, ratio=restore / peer_restore)
         cluster.sh(f"kubectl cordon {NODE}")
+        cluster.sh(f"find {restored} -mindepth 1 -delete", host)
     cluster.sh(f"kubectl uncordon {NODE}")
+    cluster.sh("rm -r /srv/peer", NODE)
     empty(cluster)
 
 
@@ -156,7 +161,8 @@ def main() -> None:
             shutil.copy(package, machines.shared / "new.deb")
             shell(f"dpkg-deb --fsys-tarfile {package} | tar -xO ./usr/lib/coxswain/pause >{work}/pause")
             offline.serve(Images(work / "pause", work / "blobs"))
-            cluster.init()
+            # Both hosts use this machine's disk, which may be mostly full.
+            cluster.init("evictionHard: {nodefs.available: 1%, imagefs.available: 1%}")
             cluster.join(NODE)
             cluster.sh(f"kubectl annotate node --all local.coxswain.io/keep-deleted=0")
             eventually(lambda: cluster.sh("kubectl get serviceaccount default"))

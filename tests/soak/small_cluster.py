@@ -10,7 +10,7 @@ from machines import Failure, Machines, eventually, require, shell
 from observers import PSQL, History, Observers, connection, read_rows
 from schedule import HOSTS
 
-CONFIGURATION = "{apiVersion: kubelet.config.k8s.io/v1beta1, kind: KubeletConfiguration, failSwapOn: false}\n"
+CONFIGURATION = "apiVersion: kubelet.config.k8s.io/v1beta1\nkind: KubeletConfiguration\nfailSwapOn: false\n"
 BACKUP = "kubeadm scheduled-backups run"
 STORE = "/var/lib/coxswain-backups"
 FIRST_PORT = 30100
@@ -45,8 +45,8 @@ class SmallCluster:
         self.machines.sh(host, self.sh("kubeadm token create --print-join-command"))
         self.machines.kubectl(f"wait --for condition=Ready node/{host} --timeout 50s")
 
-    def init(self) -> str:
-        (self.machines.shared / "kubelet.yaml").write_text(CONFIGURATION)
+    def init(self, kubelet_settings: str = "") -> str:
+        (self.machines.shared / "kubelet.yaml").write_text(CONFIGURATION + kubelet_settings)
         self.provision("cp-1")
         return self.sh("kubeadm init --config /mnt/shared/kubelet.yaml")
 

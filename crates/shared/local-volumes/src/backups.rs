@@ -107,7 +107,7 @@ impl Status {
 
 /// Whether a path stays below the store's directory, and needs no escaping in a URL.
 pub fn is_store_path(path: &str) -> bool {
-    path.split('/').all(crate::is_volume_name)
+    path.split('/').all(crate::volume::is_volume_name)
 }
 
 #[cfg(test)]

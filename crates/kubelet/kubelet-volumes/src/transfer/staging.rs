@@ -211,7 +211,7 @@ mod tests {
         staging.update(&path, Timestamp::now(), None).expect("copied");
         fs::remove_file(path.join("a")).and_then(|()| fs::create_dir(path.join("a"))).expect("writable");
         fs::write(path.join("a/file"), vec![0; 2 << 20]).expect("writable");
-        staging.update(&path, Timestamp::now(), None).expect("copied");
+        staging.update(&path, Timestamp::now(), Some(Instant::now() + Duration::from_secs(600))).expect("copied");
         assert_eq!(fs::read_to_string(host_file).expect("present"), "the host's");
         assert!(staging.view.data_dir().join("a/file").metadata().is_ok_and(|it| it.len() == 2 << 20));
     }
