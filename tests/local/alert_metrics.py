@@ -8,6 +8,7 @@ import urllib.request
 # Local clusters have no kube-certs. The kubeadm cases in tests/e2e/src/hosts scrape these series.
 KUBEADM_ONLY = {
     "coxswain_certificate_expiration_timestamp_seconds": [{"name": "kubelet.conf"}],
+    "coxswain_backup_failed": [{"node": "cp-1"}],
     "coxswain_backup_last_success_timestamp_seconds": [{"node": "cp-1"}],
 }
 # They also have one store. crates/kube-apiserver/apiserver/tests/it/separate_stores.rs scrapes this series.

@@ -80,8 +80,8 @@ def read_with_restic(cluster: SmallCluster) -> None:
 
 
 @contextmanager
-def slow_copies(cluster: SmallCluster, seconds: int) -> Iterator[None]:
-    """Makes each pause last this much longer."""
+def slow_copies(cluster: SmallCluster, seconds: float) -> Iterator[None]:
+    """Makes each pause last this much longer for each of the pod's two volumes."""
     node, frozen = home(cluster), "grep -qsx FROZEN $(find /sys/fs/cgroup/freezer -name freezer.state) /dev/null"
     script = f'#!/bin/sh\n! {frozen} || {{ touch /run/paused; sleep {seconds}; }}\nexec /usr/bin/rsync "$@"\n'
     cluster.machines.sh(node, "rm -f /run/paused; install /dev/stdin /usr/local/bin/rsync", script)
@@ -97,8 +97,8 @@ def pause_for_long(cluster: SmallCluster) -> None:
     for phase in ("pre", "post"):
         cluster.sh(f"""{hooks} '{phase}.hook.backup.velero.io/command=["sh", "-c", "echo {phase} >>/volume/hooks"]'""")
     cluster.sh("kubectl annotate namespace limited local.coxswain.io/backup=false")
-    with slow_copies(cluster, 3):
-        output = cluster.expect(BACKUP, r"paused for [34]\.")
+    with slow_copies(cluster, 1.3):
+        output = cluster.expect(BACKUP, r"paused for [234]\.")
         require("limited/" not in output, f"an excluded namespace was backed up: {output}")
     cluster.sh("kubectl annotate namespace limited local.coxswain.io/backup-")
     with slow_copies(cluster, 6), ThreadPoolExecutor() as pool:

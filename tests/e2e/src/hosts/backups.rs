@@ -47,6 +47,7 @@ pub fn two_hosts_take_scheduled_backups(h: &Hosts) -> anyhow::Result<()> {
     ensure!(list(h, "local")?.len() == 1);
     doctor(h, &["ok ", "last verified backup"])?;
     h.sh(HOST, &format!("rm {SETTINGS}"))?;
+    h.awaits(HOST, "curl -s 127.0.0.1:10245/metrics | grep -F 'coxswain_backup_failed{node=\"cp-1\"} 0'")?;
     h.awaits(
         HOST,
         "curl -s 127.0.0.1:10245/metrics | grep -F 'coxswain_backup_last_success_timestamp_seconds{node=\"cp-1\"}'",
