@@ -92,7 +92,8 @@ impl Kubelet {
     }
 
     async fn refresh(&self, last_window: Option<&SamplePair>, url: &str) -> anyhow::Result<SamplePair> {
-        let age = |sample: &Sample| Timestamp::now().duration_since(sample.at);
+        // The difference is negative after the clock has been set back.
+        let age = |sample: &Sample| Timestamp::now().duration_since(sample.at).abs();
         match last_window {
             Some(window) if age(&window.1) < MAX_REUSE_AGE => Ok(window.clone()),
             Some((earlier, last)) if age(last) < MAX_BASELINE_AGE => {

@@ -47,10 +47,12 @@ impl BackupSeries {
         (self.name(time) == name).then_some(time)
     }
 
-    /// Returns the names to delete so that `retention` remain. `verified` stays even if the clock was set back.
+    /// Returns the names to delete so that `retention` remain. `verified`, which was just taken, stays.
+    ///
+    /// Backups with a later time go first. The clock was ahead then, and they would displace every later backup.
     pub fn names_to_prune(&self, mut names: Vec<String>, verified: &str, retention: usize) -> Vec<String> {
         names.retain(|name| name != verified && self.time(name).is_some());
-        names.sort();
+        names.sort_by_cached_key(|name| (name.as_str() < verified, name.clone()));
         names.truncate(names.len().saturating_sub(retention.saturating_sub(1)));
         names
     }
@@ -80,6 +82,8 @@ mod tests {
             }
             let mut others = own[1..].to_vec();
             others.sort();
+            let earlier = others.partition_point(|name| *name < own[0]);
+            others.rotate_left(earlier);
             assert_eq!(series.names_to_prune(names, &own[0], retention), others[..7_usize.saturating_sub(retention)]);
         }
     }

@@ -14,6 +14,11 @@ use pki::{Authority, CertAndKey, CertificateInfo, Leaf, inspect};
 
 use crate::files::{self, PRIVATE, PUBLIC_MODE, suffixed};
 
+/// The largest error of a clock that mistakes local time for UTC.
+pub const TIME_ZONE_ERROR: SignedDuration = SignedDuration::from_hours(26);
+/// 2026-01-01, which precedes the first release. A clock that shows an earlier time is certainly wrong.
+const EARLIEST_PLAUSIBLE_TIME: Timestamp = Timestamp::constant(1_767_225_600, 0);
+
 /// The directories of certificates and kubeconfigs.
 #[derive(Clone, Debug)]
 pub struct Dirs {
@@ -43,9 +48,9 @@ pub struct RequiredCredentials {
     pub server: String,
     /// Other API servers to fail over to.
     pub others: Vec<SocketAddr>,
-    /// Whether this host signs its own certificates. If so, one that is not yet valid was issued while its clock was
-    /// wrong.
-    pub is_signer: bool,
+    /// Whether this host's clock is known to agree with the signer's. If so, a certificate that is not valid yet was
+    /// issued while that clock was ahead.
+    pub has_signer_clock: bool,
     /// The kubeconfigs to write.
     pub kubeconfigs: Vec<Kubeconfig>,
     /// The certificates to write.
@@ -67,7 +72,9 @@ impl RequiredCredentials {
     ) -> anyhow::Result<()> {
         let bundle = |ca: Ca| files::text(suffixed(&self.dirs.certs.join(ca.path()), "crt"));
         let kept = |pair: Option<CertAndKey>, leaf, bundle: &str| {
-            pair.filter(|pair| renew == RenewalPolicy::Due && is_reusable(pair, leaf, bundle, now, self.is_signer))
+            pair.filter(|pair| {
+                renew == RenewalPolicy::Due && is_reusable(pair, leaf, bundle, now, self.has_signer_clock)
+            })
         };
         // A failure to renew one must not let the others expire.
         let mut outcomes = Vec::from_iter(self.kubeconfigs.iter().map(|Kubeconfig { file, leaf }| {
@@ -151,11 +158,38 @@ pub fn load_ca(certs: &Path, ca: Ca, now: Timestamp) -> anyhow::Result<Authority
     // Certificates that are signed now would replace good ones, and have expired once the clock is right.
     if now < facts.not_before {
         bail!(
-            "{name} is not valid before {}, and this host's clock says {now:.0}: correct the clock",
+            "{name} is not valid before {}, and this host's clock says {now:.0}: correct the clock or, if it is \
+             right, run `kubeadm certs renew all`",
             facts.not_before
         );
     }
     Ok(authority)
+}
+
+/// Makes the CAs valid from `now` if they start up to `limit` later, and adds their files to `written`.
+///
+/// Either the clock was ahead when they were created, or it is behind now. `limit` is how far the caller trusts it.
+pub fn redate_cas(
+    certs: &Path,
+    limit: SignedDuration,
+    now: Timestamp,
+    written: &mut Vec<PathBuf>,
+) -> anyhow::Result<()> {
+    for ca in Ca::ALL.into_iter().filter(|_| now >= EARLIEST_PLAUSIBLE_TIME) {
+        // Whatever needs a missing or damaged CA reports it.
+        let Ok(Some(pair)) = read_pair(&certs.join(ca.path())) else { continue };
+        let Ok(authority) = Authority::load(&pair) else { continue };
+        let ahead = inspect::facts(authority.cert_pem())?.not_before.duration_since(now);
+        if ahead.is_positive() && ahead <= limit {
+            let path = suffixed(&certs.join(ca.path()), "crt");
+            let redated = authority.valid_from(now);
+            let redated =
+                redated.with_context(|| format!("{} is not valid yet, and cannot be reissued", path.display()))?;
+            files::write(&path, &pair.cert_pem.replace(authority.cert_pem(), &redated), PUBLIC_MODE)?;
+            written.push(path);
+        }
+    }
+    Ok(())
 }
 
 /// Creates the CAs that are missing, and returns the files written.
@@ -189,13 +223,15 @@ pub fn upstream_name(path: &str) -> String {
 /// Ensures the CAs, ServiceAccount keys, certificates and kubeconfigs of a local cluster. Returns the files written.
 pub fn ensure_all(dirs: &Dirs, cluster: &Cluster, now: Timestamp) -> anyhow::Result<Vec<PathBuf>> {
     let mut written = ensure_cas(dirs, &Ca::ALL, Algorithm::default(), AUTHORITY_LIFETIME, now)?;
+    // A user starts a local cluster on a machine that is in use, and so has the right time.
+    redate_cas(&dirs.certs, SignedDuration::MAX, now, &mut written)?;
     service_account_keys(dirs, Algorithm::default(), &mut written)?;
     let wanted = RequiredCredentials {
         dirs: dirs.clone(),
         cluster: cluster.name.clone(),
         server: cluster.server.clone(),
         others: Vec::new(),
-        is_signer: true,
+        has_signer_clock: true,
         kubeconfigs: layout::kubeconfigs(cluster),
         certificates: layout::certificates(cluster),
     };
@@ -251,14 +287,14 @@ fn expiration(dirs: &Dirs, path: &Path) -> anyhow::Result<Option<Expiration>> {
 }
 
 /// Whether an existing certificate can be kept. It must be signed by the first CA of the bundle.
-fn is_reusable(pair: &CertAndKey, leaf: &Leaf, bundle: &str, now: Timestamp, is_signer: bool) -> bool {
+fn is_reusable(pair: &CertAndKey, leaf: &Leaf, bundle: &str, now: Timestamp, has_signer_clock: bool) -> bool {
     let Ok(facts) = inspect::facts(&pair.cert_pem) else { return false };
     let set = |names: &[String]| names.iter().map(|name| canonical_san(name)).collect::<BTreeSet<_>>();
     facts.common_name == leaf.common_name
         && facts.organizations.first() == leaf.organization.as_ref()
         && set(&leaf.names).is_subset(&set(&facts.names))
         && !facts.renewal_due(now)
-        && (!is_signer || facts.not_before <= now)
+        && (!has_signer_clock || facts.not_before <= now)
         && facts.is_signed_by(bundle)
         && key_matches(pair)
         && ![&pair.cert_pem, &pair.key_pem].iter().any(|text| text.contains(char::REPLACEMENT_CHARACTER))
@@ -364,6 +400,28 @@ mod tests {
         let error = ensure_all(&dirs, &moved, now - SignedDuration::from_hours(2 * 365 * 24)).expect_err("too early");
         assert!(format!("{error:#}").contains("correct the clock"), "{error:#}");
         assert_eq!(ensure(&dirs, &moved, now), Vec::<String>::new(), "a clock that was behind replaced nothing");
+    }
+
+    #[test]
+    fn a_ca_from_a_clock_that_was_ahead_is_redated_and_keeps_its_key() -> anyhow::Result<()> {
+        let dir = tempfile::tempdir()?;
+        let dirs = Dirs { certs: dir.path().join("pki"), kubeconfigs: dir.path().to_owned() };
+        let now: Timestamp = "2027-01-01T00:00:00Z".parse()?;
+        ensure(&dirs, &cluster(), now + SignedDuration::from_hours(365 * 24));
+        let read = |name: &str| files::text(dirs.certs.join(name));
+        let (old_ca, old_leaf) = (read("ca.crt")?, inspect::facts(&read("apiserver.crt")?)?);
+
+        let mut written = Vec::new();
+        redate_cas(&dirs.certs, TIME_ZONE_ERROR, now, &mut written)?;
+        assert_eq!(written, Vec::<PathBuf>::new(), "the clock may be behind");
+
+        ensure(&dirs, &cluster(), now);
+        assert!(expirations(&dirs)?.iter().all(|one| one.facts.not_before <= now));
+        let (before, after) = (inspect::facts(&old_ca)?, inspect::facts(&read("ca.crt")?)?);
+        assert_eq!((&after.pin, after.not_after), (&before.pin, before.not_after));
+        assert!(after.is_signed_by(&old_ca) && old_leaf.is_signed_by(&read("ca.crt")?));
+        assert_eq!(ensure(&dirs, &cluster(), now), Vec::<String>::new());
+        Ok(())
     }
 
     #[test]

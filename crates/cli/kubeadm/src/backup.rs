@@ -152,7 +152,8 @@ fn delete(directory: &str, names: &[String]) -> anyhow::Result<()> {
 /// Deletes the oldest upgrade backups, provided that the newest passes verification.
 pub fn prune() -> anyhow::Result<()> {
     let (series, names) = (BackupSeries::new("upgrade"), list(SNAPSHOTS));
-    let Some(newest) = names.iter().rfind(|name| series.time(name).is_some()).cloned() else { return Ok(()) };
+    let is_past = |name: &&String| series.time(name).is_some_and(|time| time <= jiff::Timestamp::now());
+    let Some(newest) = names.iter().rfind(is_past).cloned() else { return Ok(()) };
     let expired = series.names_to_prune(names, &newest, UPGRADE_BACKUPS_KEPT);
     if !expired.is_empty()
         && let Err(error) = verify(&Path::new(SNAPSHOTS).join(&newest))

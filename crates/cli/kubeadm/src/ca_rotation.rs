@@ -56,9 +56,36 @@ fn encryption_key() -> anyhow::Result<String> {
 
 /// Returns the CA files that control-plane nodes must have, or `None` before the first rotation.
 pub fn published_ca_files(api: &Api) -> anyhow::Result<Option<Files>> {
-    api.find(&format!("{SECRETS}/{SECRET}"))?
-        .map(|secret| shared_keys::decrypt(&secret, &encryption_key()?))
-        .transpose()
+    let Some(secret) = api.find(&format!("{SECRETS}/{SECRET}"))? else { return Ok(None) };
+    let mut published = shared_keys::decrypt(&secret, &encryption_key()?)?;
+    if let Some(bundle) = published.get_mut(BUNDLE) {
+        *bundle = with_redated_cas(bundle, &files::text(paths::CA).unwrap_or_default());
+    }
+    Ok(Some(published))
+}
+
+/// Replaces each CA in `bundle` of which `own` has a version that was reissued with an earlier start.
+fn with_redated_cas(bundle: &str, own: &str) -> String {
+    let parse = |pem| Some((pem, pki::inspect::facts(pem).ok()?));
+    let mut result = bundle.to_owned();
+    for (pem, facts) in pki::inspect::each(bundle).filter_map(parse) {
+        let mut versions = pki::inspect::each(own).filter_map(parse).filter(|(_, other)| other.pin == facts.pin);
+        if let Some((redated, _)) = versions.find(|(_, other)| other.not_before < facts.not_before) {
+            result = result.replace(pem, redated);
+        }
+    }
+    result
+}
+
+/// Gives workers and joining hosts this host's redated CAs, in place of those in the cluster's `bundle`.
+pub fn publish_redated_cas(api: &Api, host: &Host, bundle: &str) -> anyhow::Result<()> {
+    let redated = with_redated_cas(bundle, &files::text(paths::CA)?);
+    if redated == bundle { Ok(()) } else { publish_bundle(api, host, &redated) }
+}
+
+fn publish_bundle(api: &Api, host: &Host, bundle: &str) -> anyhow::Result<()> {
+    addons::apply(api, host, bundle, false)?;
+    api.merge(cluster_state::PATH, &json!({"data": {"ca.crt": bundle}})).map(drop)
 }
 
 /// Returns the CA files after a stage. Repeating a stage changes nothing.
@@ -137,11 +164,7 @@ pub fn run(host: &Host, stage: Stage, dry_run: bool) -> anyhow::Result<()> {
         api.delete(&format!("{SECRETS}/{}", token::CERTS_SECRET))?;
         api.apply(&shared_keys::encrypt(SECRET, &after, &encryption_key()?))?;
     }
-    system::retry(TIMEOUT, || {
-        let api = host.api()?;
-        addons::apply(&api, host, &after[BUNDLE], false)?;
-        api.merge(cluster_state::PATH, &json!({"data": {"ca.crt": after[BUNDLE]}}))
-    })?;
+    system::retry(TIMEOUT, || publish_bundle(&host.api()?, host, &after[BUNDLE]))?;
     if let Err(late) = system::retry(TYPICAL_DURATION, || check_all_applied(host, &after[BUNDLE])) {
         println!("[rotate-ca] still waiting: {}", late.root_cause());
         system::retry(TIMEOUT, || check_all_applied(host, &after[BUNDLE]))?;

@@ -209,7 +209,9 @@ pub fn preview_revert(api: &Api, release: Option<&str>) -> anyhow::Result<String
 pub fn initialize(api: &Api, host: &Host) -> anyhow::Result<()> {
     let mut data = version_move::stored::data_with_version(configuration(host), host.kubernetes_versions.api_server);
     data["ca.crt"] = files::text(paths::CA)?.into();
-    data["epoch"] = jiff::Timestamp::now().to_string().into();
+    // Workers follow only a later epoch, even if the clock was ahead when the last one began.
+    let next = epoch(api)?.parse::<jiff::Timestamp>().ok().map(|last| last + jiff::SignedDuration::from_secs(1));
+    data["epoch"] = jiff::Timestamp::now().max(next.unwrap_or_default()).to_string().into();
     data[format!("{SERVER_KEY_PREFIX}{}", host.name())] = host.address().to_string().into();
     let map = json!({"metadata": {"name": "kubeadm-config"}, "data": data});
     match api.find(PATH)? {

@@ -41,7 +41,10 @@ pub fn use_plugin_dir(socket: &str, dir: &str) -> anyhow::Result<()> {
         .try_for_each(|source| copy_plugins(source, dir.as_ref()))
         .with_context(|| format!("failed to copy the CNI plugins into {dir}"))?;
     let Some(old) = searched.first().filter(|_| !contains_dir(&searched, dir)) else { return Ok(()) };
-    let fix = format!("containerd searches {old} for CNI plugins: set its bin_dir to {dir} and restart it");
+    let fix = format!(
+        "containerd searches {old} for CNI plugins: set its bin_dirs to [{dir:?}], or before containerd 2.1 its bin_dir \
+         to {dir:?}, and restart it"
+    );
     let config = with_bin_dir(&files::text(CONTAINERD_CONFIG).context(fix.clone())?, old, dir);
     ensure!(config.contains(dir), fix);
     reconfigure_containerd(&config)?;

@@ -255,7 +255,13 @@ const CHECKS: &[Check] = &[
         |host| crate::registries::cluster::check(Ok(peers::api(host)?), host.name()),
         "run `kubeadm registries sync` here, or `kubeadm registries apply FILE` on a control-plane node",
     ),
-    check("Clock", When::Running, peers::check_clock_skew, "run `timedatectl set-ntp true` on both hosts"),
+    check(
+        "Clock",
+        When::Running,
+        peers::check_clock,
+        "run `timedatectl set-ntp true` on every host; if the time is right and certificates are still not valid, run \
+         `kubeadm certs renew all` on each control-plane node",
+    ),
     check("Node", When::Running, node_conditions, "check `kubectl describe node` and `journalctl -u kubelet`"),
     check(
         "Volumes",

@@ -73,7 +73,9 @@ impl RevocationList {
     }
 
     fn revokes(&self, certificate: &HostCertificate) -> bool {
-        self.cutoffs.get(&certificate.owner).is_some_and(|cutoff| certificate.issued < *cutoff)
+        // A certificate that was signed with the clock ahead may be older than the cutoff.
+        let is_postdated = || certificate.issued > Timestamp::now() + 2 * MAX_BACKDATE;
+        self.cutoffs.get(&certificate.owner).is_some_and(|cutoff| certificate.issued < *cutoff || is_postdated())
             && certificate.key_hash.as_ref().is_none_or(|hash| !self.kept_keys.contains(hash))
     }
 }

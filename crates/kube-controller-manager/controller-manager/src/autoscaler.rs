@@ -356,7 +356,7 @@ mod tests {
             warm_up: CpuWarmUp::default(),
             down_window: Duration::ZERO,
             samples: SampleRecorder::register(daemon::health::Health::new().metrics()),
-            clock: Timestamp::now,
+            clock: Arc::new(Timestamp::now),
             features: Features::DEFAULT,
             known: Mutex::default(),
         };

@@ -13,6 +13,7 @@ use client::queue::Outcome;
 use client::{Key, Recorder};
 use controllers::autoscaler::replicas::CpuWarmUp;
 use daemon::CancellationToken;
+use daemon::clock::SteadyClock;
 use daemon::health::Health;
 use futures::future::{BoxFuture, FutureExt as _};
 use jiff::Timestamp;
@@ -50,7 +51,7 @@ pub struct Manager {
     metrics: Metrics,
     samples: SampleRecorder,
     gauges: Gauges,
-    clock: Clock,
+    wall_clock: fn() -> Timestamp,
     /// Whether the caches have synced at least once.
     has_synced: Arc<AtomicBool>,
     /// The controllers' ServiceAccount clients. Without them, all use the manager's client.
@@ -63,6 +64,7 @@ pub struct Manager {
 pub struct StandbyControllers<'a> {
     manager: &'a Manager,
     caches: Caches,
+    clock: Clock,
     pools: Vec<WorkerPool>,
     /// Workers of the controllers that read Secrets.
     secret_pools: Vec<WorkerPool>,
@@ -91,7 +93,7 @@ impl Manager {
             metrics,
             samples,
             gauges,
-            clock: Timestamp::now,
+            wall_clock: Timestamp::now,
             accounts: None,
             tenure: LeadershipDeadline::default(),
         }
@@ -105,14 +107,17 @@ impl Manager {
 
     /// Replaces the system clock, for simulations.
     #[must_use]
-    pub fn with_clock(self, clock: Clock) -> Self {
-        Self { clock, ..self }
+    pub fn with_clock(self, wall_clock: fn() -> Timestamp) -> Self {
+        Self { wall_clock, ..self }
     }
 
     /// Runs the controllers without leader election, until the token is cancelled. Requests in flight are completed.
     pub async fn run(&self, token: CancellationToken) {
-        if let Some(standby) = self.start_standby(&token).await {
-            standby.run_workers(0).await;
+        let mut revision = 0;
+        while !token.is_cancelled()
+            && let Some(standby) = self.start_standby(&token).await
+        {
+            standby.run_workers(std::mem::replace(&mut revision, LATEST_REVISION)).await;
         }
     }
 
@@ -125,6 +130,7 @@ impl Manager {
         let mut standby = StandbyControllers {
             manager: self,
             caches: informers.caches(),
+            clock: term_clock(self.wall_clock, &term, &watching),
             pools: Vec::new(),
             secret_pools: Vec::new(),
             term,
@@ -238,27 +244,31 @@ impl StandbyControllers<'_> {
             repeated_updates: Default::default(),
             failures: Default::default(),
             samples: self.manager.samples.clone(),
-            clock: self.manager.clock,
+            clock: self.clock.clone(),
         };
         let pool = self.pool(work, workers, Arc::new(runner), ControllerRunner::sync);
         if reads_secrets { self.secret_pools.push(pool) } else { self.pools.push(pool) }
     }
 
     fn add_namespace_controller(&mut self, informers: &mut Informers) -> Option<namespace::Wake> {
-        let &Manager { ref flags, ref metrics, clock, .. } = self.manager;
+        let (Manager { flags, metrics, .. }, clock) = (self.manager, self.clock.clone());
         flags.enables(NAMESPACE.0, NAMESPACE.1).then(|| {
             let work = WorkQueue::new("namespace", metrics);
-            namespace::enqueue_on_change(informers, &self.caches, &work, clock);
+            namespace::enqueue_on_change(informers, &self.caches, &work, clock.clone());
             let (executor, caches) = (self.executor(NAMESPACE.0, NAMESPACE.0), self.caches.clone());
-            let namespaces =
-                Arc::new(Namespaces { executor, caches, clock, gc_reports_deletions: self.manager.runs_gc() });
+            let namespaces = Arc::new(Namespaces {
+                executor,
+                caches,
+                clock: clock.clone(),
+                gc_reports_deletions: self.manager.runs_gc(),
+            });
             self.pools.push(self.pool(work.clone(), flags.concurrent_namespace_syncs, namespaces, Namespaces::sync));
             namespace::deletion_handler(&self.caches, &work, clock)
         })
     }
 
     fn add_autoscalers(&mut self, informers: &mut Informers, indexes: &Indexes) {
-        let Manager { flags, metrics, samples, clock, .. } = self.manager;
+        let Manager { flags, metrics, samples, .. } = self.manager;
         if !flags.enables(AUTOSCALER.0, AUTOSCALER.1) {
             return;
         }
@@ -276,7 +286,7 @@ impl StandbyControllers<'_> {
             },
             down_window: flags.horizontal_pod_autoscaler_downscale_stabilization,
             samples: samples.clone(),
-            clock: *clock,
+            clock: self.clock.clone(),
             features: flags.features(),
             known: Default::default(),
         };
@@ -285,13 +295,13 @@ impl StandbyControllers<'_> {
     }
 
     fn add_migrator(&mut self, informers: &mut Informers) {
-        let Manager { flags, metrics, clock, .. } = self.manager;
+        let Manager { flags, metrics, .. } = self.manager;
         if flags.is_gated_off(MIGRATOR.0) || !flags.enables(MIGRATOR.0, MIGRATOR.1) {
             return;
         }
         let work = WorkQueue::new(MIGRATOR.0, metrics);
         storage_migration::enqueue_on_change(informers, &work);
-        let migrator = Arc::new(Migrator::new(self.executor(MIGRATOR.0, MIGRATOR.0), *clock));
+        let migrator = Arc::new(Migrator::new(self.executor(MIGRATOR.0, MIGRATOR.0), self.clock.clone()));
         self.pools.push(self.pool(work, storage_migration::WORKERS, migrator, Migrator::sync));
     }
 
@@ -315,6 +325,24 @@ impl Drop for StandbyControllers<'_> {
     fn drop(&mut self) {
         self.watching.cancel();
     }
+}
+
+/// Returns the wall clock for one term, and ends the term when that clock is set.
+///
+/// Controllers remember times, such as when a node last reported. After a step forward they would evict every pod, and
+/// after a step back they would wait for as long. The next term starts without those times, and syncs every object.
+fn term_clock(wall: fn() -> Timestamp, term: &CancellationToken, watching: &CancellationToken) -> Clock {
+    let (steady, term) = (SteadyClock::starting_at(wall()), term.clone());
+    tokio::spawn(watching.clone().run_until_cancelled_owned(async move {
+        steady.stepped(wall).await;
+        tracing::warn!("the clock was set; restarting the controllers");
+        term.cancel();
+    }));
+    // The step stays hidden until the term has ended.
+    Arc::new(move || {
+        let now = wall();
+        if steady.has_stepped(now) { steady.now() } else { now }
+    })
 }
 
 /// Ends the term of a standby whose queues have grown beyond [`MAX_STANDBY_QUEUE_GROWTH`]. Returns once workers run.

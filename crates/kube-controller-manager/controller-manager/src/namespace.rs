@@ -310,7 +310,7 @@ mod tests {
         let namespaces = Namespaces {
             executor,
             caches: Informers::default().caches(),
-            clock: Timestamp::now,
+            clock: Arc::new(Timestamp::now),
             gc_reports_deletions: false,
         };
         let verbs = vec!["list".to_owned(), "delete".to_owned()];

@@ -40,7 +40,7 @@ const SPARE_WORKERS: usize = 16;
 const TEMPORARY_WORKERS: usize = 256;
 
 /// Returns the current time.
-pub type Clock = fn() -> Timestamp;
+pub type Clock = Arc<dyn Fn() -> Timestamp + Send + Sync>;
 
 /// A controller that decides with a pure `plan` function.
 pub trait Controller: Send + Sync + 'static {

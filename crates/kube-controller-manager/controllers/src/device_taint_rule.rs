@@ -11,7 +11,7 @@ use k8s_openapi::api::resource::v1::{ResourceClaim, ResourceSlice};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Condition;
 
 use crate::device_taint_eviction::{consumer_pods, due_by_rule, selects};
-use crate::meta::{Meta, after_seconds, time};
+use crate::meta::{Meta, delay_end, time};
 use crate::plan::{Op, Plan};
 
 const IN_PROGRESS: &str = "EvictionInProgress";
@@ -32,7 +32,7 @@ pub fn plan(rule: &DeviceTaintRule, cluster: &dyn ClusterView, evicted: usize, n
     let mut conditions = rule.status.iter().flat_map(|status| status.conditions.iter().flatten());
     let current = conditions.find(|it| it.type_ == IN_PROGRESS && it.observed_generation == rule.metadata.generation);
     if let Some(current) = current {
-        let due = after_seconds(current.last_transition_time.0, MIN_UPDATE_INTERVAL_SECONDS);
+        let due = delay_end(current.last_transition_time.0, MIN_UPDATE_INTERVAL_SECONDS, now);
         if effect != "NoExecute" {
             return plan;
         } else if due > now {

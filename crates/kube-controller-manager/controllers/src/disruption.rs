@@ -9,7 +9,7 @@ use k8s_openapi::api::policy::v1::{PodDisruptionBudget, PodDisruptionBudgetSpec,
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{Condition, OwnerReference, Time};
 use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
 
-use crate::meta::{Meta, Rounding, after_seconds, scaled_value, time};
+use crate::meta::{Meta, Rounding, delay_end, scaled_value, time};
 use crate::plan::{Event, Op, Plan, normal, reference, warning};
 use crate::{pods, selector};
 
@@ -138,7 +138,7 @@ fn still_disrupted(
     let mut kept = BTreeMap::new();
     for (name, since) in recorded {
         let Some(pod) = pods.iter().find(|pod| pod.name() == name && !pod.deleting()) else { continue };
-        let until = after_seconds(since.0, DELETION_TIMEOUT_SECONDS);
+        let until = delay_end(since.0, DELETION_TIMEOUT_SECONDS, now);
         if until > now {
             plan.requeue_at(until, now);
             kept.insert(name.clone(), since.clone());

@@ -77,6 +77,8 @@ pub(crate) fn controller_reference<K: Metadata<Ty = ObjectMeta>>(owner: &K) -> O
     }
 }
 
+const MAX_CLOCK_SKEW_SECONDS: i64 = 60;
+
 /// Truncates `now` to whole seconds, the API's resolution.
 pub fn time(now: jiff::Timestamp) -> Time {
     Time(jiff::Timestamp::from_second(now.as_second()).expect("a valid timestamp without its fraction is valid"))
@@ -84,6 +86,16 @@ pub fn time(now: jiff::Timestamp) -> Time {
 
 pub(crate) fn after_seconds(start: jiff::Timestamp, seconds: i64) -> jiff::Timestamp {
     start.checked_add(jiff::SignedDuration::from_secs(seconds)).unwrap_or(jiff::Timestamp::MAX)
+}
+
+/// Whether a stored time is too far in the future to be explained by ordinary skew between hosts.
+pub(crate) fn is_from_wrong_clock(stored: jiff::Timestamp, now: jiff::Timestamp) -> bool {
+    stored > after_seconds(now, MAX_CLOCK_SKEW_SECONDS)
+}
+
+/// Returns the end of a delay that began at a stored time. If that is from a wrong clock, the delay ends now.
+pub(crate) fn delay_end(start: jiff::Timestamp, seconds: i64, now: jiff::Timestamp) -> jiff::Timestamp {
+    if is_from_wrong_clock(start, now) { now } else { after_seconds(start, seconds) }
 }
 
 /// Returns `None` for zero, for counters that the API omits when they are zero.

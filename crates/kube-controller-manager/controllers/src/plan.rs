@@ -387,6 +387,21 @@ impl Plan {
         plan
     }
 
+    /// Warns if a deadline is late because the stored time that it counts from is from a wrong clock.
+    pub(crate) fn warn_of_wrong_clock(
+        &mut self,
+        about: &ObjectReference,
+        what: &str,
+        stored: jiff::Timestamp,
+        now: jiff::Timestamp,
+    ) {
+        if crate::meta::is_from_wrong_clock(stored, now) {
+            let message =
+                format!("{what} counts from {stored}, which is in the future. Check the control plane's clocks");
+            self.events.push(warning(about, "ClockSkew", message));
+        }
+    }
+
     pub fn push(&mut self, op: Op) {
         self.ops.push(op);
     }

@@ -7,7 +7,7 @@ use k8s_openapi::api::core::v1::{Container, Pod, PodCondition, PodTemplateSpec, 
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use serde_json::json;
 
-use crate::meta::{Meta, Object, after_seconds, controller_reference};
+use crate::meta::{Meta, Object, controller_reference, delay_end, is_from_wrong_clock};
 use crate::plan::{Op, PatchType, Plan, Target, normal, reference, warning};
 
 /// The finalizer that keeps a pod until its Job has counted it.
@@ -87,23 +87,25 @@ pub(crate) fn ready_since(pod: &Pod) -> Option<jiff::Timestamp> {
 }
 
 /// When a ready pod becomes (or became) available; `None` while it is not ready.
-fn available_at(pod: &Pod, min_ready_seconds: i32) -> Option<jiff::Timestamp> {
+fn available_at(pod: &Pod, min_ready_seconds: i32, now: jiff::Timestamp) -> Option<jiff::Timestamp> {
     if !is_ready(pod) {
         return None;
     }
     if min_ready_seconds == 0 {
         return Some(jiff::Timestamp::MIN);
     }
-    Some(after_seconds(ready_since(pod)?, i64::from(min_ready_seconds)))
+    // If the node's clock is ahead, the creation time is the best estimate, because it is from the API server's.
+    let since = Some(ready_since(pod)?).filter(|since| !is_from_wrong_clock(*since, now)).unwrap_or(pod.created());
+    Some(delay_end(since, i64::from(min_ready_seconds), now))
 }
 
 pub fn is_available(pod: &Pod, min_ready_seconds: i32, now: jiff::Timestamp) -> bool {
-    available_at(pod, min_ready_seconds).is_some_and(|at| at <= now)
+    available_at(pod, min_ready_seconds, now).is_some_and(|at| at <= now)
 }
 
 /// Requeues for when the next ready pod becomes available.
 pub(crate) fn await_availability(pods: &[Arc<Pod>], min_ready_seconds: i32, now: jiff::Timestamp, plan: &mut Plan) {
-    let times = pods.iter().filter_map(|pod| available_at(pod, min_ready_seconds));
+    let times = pods.iter().filter_map(|pod| available_at(pod, min_ready_seconds, now));
     times.filter(|at| *at > now).for_each(|at| plan.requeue_at(at, now));
 }
 

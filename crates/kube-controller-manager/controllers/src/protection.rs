@@ -9,7 +9,7 @@ use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim, Pod};
 use k8s_openapi::api::storage::v1::VolumeAttributesClass;
 use serde::Serialize;
 
-use crate::meta::{Meta, Object, after_seconds};
+use crate::meta::{Meta, Object, delay_end};
 use crate::plan::{Op, Plan};
 use crate::pods;
 
@@ -67,7 +67,7 @@ fn sync_finalizer<K: Object + Clone + Serialize>(
         }
         Some(deleted) if has_finalizer && !used() => {
             finalizers.retain(|name| name != finalizer);
-            Plan::when_due(after_seconds(deleted.0, FINALIZER_REMOVAL_DELAY.as_secs()), now, || Op::update(&changed))
+            Plan::when_due(delay_end(deleted.0, FINALIZER_REMOVAL_DELAY.as_secs(), now), now, || Op::update(&changed))
         }
         _ => Plan::default(),
     }

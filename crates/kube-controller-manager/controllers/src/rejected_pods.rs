@@ -9,7 +9,7 @@ use std::sync::Arc;
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::Pod;
 
-use crate::meta::{Meta, after_seconds};
+use crate::meta::{Meta, after_seconds, delay_end, is_from_wrong_clock};
 use crate::pods;
 
 /// The start of a rejected pod's status message, which is the same with our kubelet and upstream's.
@@ -34,14 +34,15 @@ pub(crate) fn creation_delayed_until(owner: &str, all: &[Arc<Pod>], now: Timesta
     let running = owned().filter(|pod| pods::phase(pod) == "Running").map(|pod| pod.created());
     let since = running.fold(after_seconds(now, -REJECTION_WINDOW_SECONDS), Timestamp::max);
     let rejected = owned().filter(|pod| is_rejected(pod)).map(|pod| pod.created());
-    let attempts: BTreeSet<Timestamp> = rejected.filter(|created| *created >= since).collect();
+    let attempts: BTreeSet<Timestamp> =
+        rejected.filter(|created| *created >= since && !is_from_wrong_clock(*created, now)).collect();
     let last = *attempts.last()?;
     Some(after_seconds(last, 1 << (attempts.len() - 1).min(MAX_BACKOFF_DOUBLINGS))).filter(|until| *until > now)
 }
 
 /// Returns the time before which a StatefulSet must not replace `pod`, if that is in the future.
 pub(crate) fn replacement_delayed_until(pod: &Pod, now: Timestamp) -> Option<Timestamp> {
-    Some(after_seconds(pod.created(), STATEFUL_SET_DELAY_SECONDS)).filter(|until| is_rejected(pod) && *until > now)
+    Some(delay_end(pod.created(), STATEFUL_SET_DELAY_SECONDS, now)).filter(|until| is_rejected(pod) && *until > now)
 }
 
 #[cfg(test)]

@@ -8,7 +8,7 @@ use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::networking::v1::{IPAddress, ServiceCIDR};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{Condition, Time};
 
-use crate::meta::{Meta, after_seconds};
+use crate::meta::{Meta, delay_end};
 use crate::plan::{Op, Plan};
 
 const FINALIZER: &str = "networking.k8s.io/service-cidr-finalizer";
@@ -46,7 +46,7 @@ pub fn plan(range: &ServiceCIDR, observed: &ObservedState, now: Timestamp) -> Pl
     }
     let mut released = range.clone();
     released.metadata.finalizers.get_or_insert_default().retain(|name| name != FINALIZER);
-    Plan::when_due(after_seconds(deleted.0, DELETION_GRACE_PERIOD.as_secs()), now, || Op::update(&released))
+    Plan::when_due(delay_end(deleted.0, DELETION_GRACE_PERIOD.as_secs(), now), now, || Op::update(&released))
 }
 
 fn parse_cidrs(range: &ServiceCIDR) -> Vec<IpNet> {

@@ -5,24 +5,24 @@ use jiff::Timestamp;
 use k8s_openapi::api::core::v1::Pod;
 use serde_json::json;
 
-use crate::meta::{Meta, after_seconds, time};
+use crate::meta::{Meta, delay_end, time};
 use crate::plan::{Op, PatchType, Plan, Target};
 use crate::pods;
 
 const STALE_AFTER_SECONDS: i64 = 120;
 
-/// Returns when the condition becomes stale. The kubelet's never does, because it terminates pods without deleting
-/// them.
-pub fn stale_at(pod: &Pod) -> Option<Timestamp> {
+/// Returns when a condition that can become stale was set. The kubelet's cannot, because it terminates pods without
+/// deleting them.
+pub fn disrupted_since(pod: &Pod) -> Option<Timestamp> {
     let condition = pods::condition(pod, "DisruptionTarget").filter(|condition| condition.status == "True")?;
     let since = condition.last_transition_time.as_ref().map_or(Timestamp::UNIX_EPOCH, |since| since.0);
     let waits = pods::is_active(pod) && condition.reason.as_deref() != Some("TerminationByKubelet");
-    waits.then(|| after_seconds(since, STALE_AFTER_SECONDS))
+    waits.then_some(since)
 }
 
 pub fn plan(pod: &Pod, now: Timestamp) -> Plan {
-    let Some(at) = stale_at(pod) else { return Plan::default() };
-    Plan::when_due(at, now, || {
+    let Some(since) = disrupted_since(pod) else { return Plan::default() };
+    Plan::when_due(delay_end(since, STALE_AFTER_SECONDS, now), now, || {
         let condition = json!({
             "type": "DisruptionTarget", "status": "False", "reason": null, "message": null,
             "lastTransitionTime": time(now), "observedGeneration": pod.metadata.generation,

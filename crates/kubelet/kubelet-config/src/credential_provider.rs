@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use anyhow::{Context as _, ensure};
 use cri::v1::AuthConfig;
+use daemon::clock::steady_now;
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::core::v1::EnvVar;
 use serde::Deserialize;
@@ -174,7 +175,7 @@ impl Provider {
         }
         let owner = workload.map(|workload| (&workload.service_account_uid, &workload.annotations));
         let key = |scope: CacheKeyScope| format!("{owner:?} {}", scope.key(image));
-        let (mut cache, now) = (self.cache.lock().await, Timestamp::now());
+        let (mut cache, now) = (self.cache.lock().await, steady_now());
         cache.retain(|_, (until, _)| *until > now);
         if let Some((_, known)) = [CacheKeyScope::Image, CacheKeyScope::Registry, CacheKeyScope::Global]
             .iter()

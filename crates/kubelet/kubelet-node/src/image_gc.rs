@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use client::recorder::Type;
 use cri::v1::{ImageSpec, ListContainersRequest, ListImagesRequest, RemoveImageRequest};
+use daemon::clock::steady_now;
 use jiff::Timestamp;
 use kubelet_common::deps::{HasCri, HasEvents, HasSettings};
 use kubelet_common::{accessors, dependencies};
@@ -47,7 +48,7 @@ pub async fn run(deps: Arc<dyn ImageGcDeps>, pods: Arc<Pods>) {
 
 /// Tries to free `wanted` bytes, and returns how many were freed.
 pub(crate) async fn collect(deps: &dyn ImageGcDeps, pods: &Pods, wanted: u64) -> u64 {
-    let now = Timestamp::now();
+    let now = steady_now();
     let (images, in_use) = match list_images(deps.cri(), deps.images(), pods).await {
         Ok(found) => found,
         Err(error) => {

@@ -5,7 +5,7 @@ use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 
 use cri::v1::ImageFsInfoRequest;
-use jiff::Timestamp;
+use daemon::clock::steady_now;
 use kubelet_common::dependencies;
 use kubelet_common::deps::{HasCri, HasPressure, HasSettings};
 use kubelet_common::machine;
@@ -22,7 +22,7 @@ dependencies! {
 pub(crate) async fn observe(deps: &dyn PressureDeps) -> (Vec<Pressure>, Vec<CrossedThreshold>) {
     let levels = measure_signals(deps).await;
     let transition = deps.settings().config.eviction_pressure_transition_period;
-    deps.pressure().lock().observe(&deps.settings().eviction, &levels, transition, Timestamp::now())
+    deps.pressure().lock().observe(&deps.settings().eviction, &levels, transition, steady_now())
 }
 
 /// The kinds of data on the filesystem that an eviction signal measures (KEP-4191).

@@ -31,16 +31,22 @@ pub(crate) use tokio::select;
 pub mod simulated {
     use std::cell::Cell;
 
-    use jiff::Timestamp;
+    use jiff::{SignedDuration, Timestamp};
     use tokio::time::Instant;
 
     thread_local! {
         static STOPPED_AT: Cell<Option<Timestamp>> = const { Cell::new(None) };
         static RESUMED: Cell<Option<Instant>> = const { Cell::new(None) };
+        /// How far the wall clock is from the true time.
+        pub static ERROR: Cell<SignedDuration> = const { Cell::new(SignedDuration::ZERO) };
     }
 
     pub(super) fn now() -> Option<Timestamp> {
-        Some(STOPPED_AT.get()? + RESUMED.get().map(|since| since.elapsed()).unwrap_or_default())
+        STOPPED_AT.get().map(|_| true_time() + ERROR.get())
+    }
+
+    pub fn true_time() -> Timestamp {
+        STOPPED_AT.get().expect("a simulation") + RESUMED.get().map(|since| since.elapsed()).unwrap_or_default()
     }
 
     /// Sets the clock and stops it.

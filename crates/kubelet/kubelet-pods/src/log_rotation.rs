@@ -11,6 +11,9 @@ use std::time::Duration;
 use cri::v1::ReopenContainerLogRequest;
 use flate2::Compression;
 use flate2::write::GzEncoder;
+use jiff::civil::DateTime;
+use jiff::tz::Offset;
+use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::core::v1::Pod;
 use kubelet_common::blocking;
 use kubelet_common::fs::ignore_not_found;
@@ -31,6 +34,9 @@ const FAST_GROWTH_DIVISOR: u64 = 10;
 /// The maximum number of logs that wait for compression. A log that is not queued is compressed after its next
 /// rotation.
 const MAX_QUEUED_COMPRESSIONS: usize = 256;
+/// The time in the name of a rotated log. Milliseconds follow it.
+const ROTATION_TIME: &str = "%Y%m%d-%H%M%S";
+const ROTATION_TIME_LENGTH: usize = "20060102-150405".len();
 
 /// The log of a running container.
 struct Log {
@@ -126,7 +132,7 @@ async fn restore_logs_and_links(settings: &Settings, cri: &cri::Client, logs: &B
 async fn rotate(settings: &Settings, cri: &cri::Client, path: &Path, id: &str) -> anyhow::Result<()> {
     // The limit includes the log that is rotated now, and its successor.
     remove_oldest(path, settings.config.container_log_max_files.saturating_sub(2) as usize)?;
-    let rotated_path = path.with_added_extension(jiff::Timestamp::now().strftime("%Y%m%d-%H%M%S%3f").to_string());
+    let rotated_path = next_rotated_path(path)?;
     if path.is_symlink() {
         let path = path.to_owned();
         return Ok(blocking::spawn(move || copy_and_truncate(&path, &rotated_path)).await??);
@@ -138,6 +144,17 @@ async fn rotate(settings: &Settings, cri: &cri::Client, path: &Path, id: &str) -
         return Err(error.into());
     }
     Ok(())
+}
+
+/// Returns a name with the current time, which sorts after all earlier names even if the clock has been set back.
+fn next_rotated_path(path: &Path) -> std::io::Result<PathBuf> {
+    let time = |file: &PathBuf| {
+        let text = file.extension()?.to_str()?.get(..ROTATION_TIME_LENGTH)?;
+        Offset::UTC.to_timestamp(DateTime::strptime(ROTATION_TIME, text).ok()?).ok()
+    };
+    let (now, last) = (Timestamp::now(), list_rotated_files(path)?.iter().filter_map(time).max());
+    let next = last.filter(|last| *last > now).map_or(now, |last| last + SignedDuration::from_secs(1));
+    Ok(path.with_added_extension(format!("{}{:03}", next.strftime(ROTATION_TIME), next.subsec_millisecond())))
 }
 
 /// Rotates a log that is a link to Docker's own file, which Docker cannot reopen. A line that is written in the moment

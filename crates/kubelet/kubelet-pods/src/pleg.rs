@@ -10,6 +10,7 @@ use cri::v1::{
     ContainerState, ContainerStatusRequest, ListContainersRequest, ListPodSandboxRequest, PodSandboxState,
     PodSandboxStatusRequest,
 };
+use daemon::clock::SteadyClock;
 use daemon::health::Health;
 use futures::StreamExt;
 use kubelet_common::dependencies;
@@ -52,6 +53,16 @@ pub async fn run(deps: Arc<dyn PlegDeps>, pods: Arc<Pods>, health: Health) {
         () = housekeeping_loop(&*deps, &pods) => {}
         () = unstage_volumes_loop(&*deps) => {}
         () = log_rotation::run(deps.settings(), deps.cri(), &pods) => {}
+        () = refresh_after_clock_steps(&pods) => {}
+    }
+}
+
+/// A step of the clock invalidates ServiceAccount tokens, and the times at which the workers planned to wake.
+async fn refresh_after_clock_steps(pods: &Pods) {
+    loop {
+        SteadyClock::starting_at(clock::now()).stepped(clock::now).await;
+        tracing::warn!("the clock was set; refreshing all pods");
+        pods.refresh_all();
     }
 }
 

@@ -30,6 +30,8 @@ pub enum Error {
 pub struct Token {
     pub text: String,
     pub expires: Timestamp,
+    /// When it was requested. If that is in the future, the clock was ahead and the token is not valid yet.
+    requested: Timestamp,
     /// When the token should be renewed.
     pub refresh_at: Timestamp,
 }
@@ -53,14 +55,15 @@ impl Tokens {
         let (uid, key) = (spec::uid(pod).to_owned(), (volume.to_owned(), source.path.clone()));
         let now = Timestamp::now();
         if let Some(token) = self.cache.lock().get(&uid).and_then(|tokens| tokens.get(&key))
-            && token.refresh_at > now
+            && (token.requested..token.refresh_at).contains(&now)
         {
             return Ok(token.clone());
         }
         let status = self.request(pod, source).await?.status.ok_or(Error::Empty)?;
         let text = status.token.filter(|token| !token.is_empty()).ok_or(Error::Empty)?;
         let expires = status.expiration_timestamp.ok_or(Error::Empty)?.0;
-        let token = Token { text, expires, refresh_at: refresh_time(now, expires) };
+        let wanted = SignedDuration::from_secs(source.expiration_seconds.unwrap_or(DEFAULT_LIFETIME_SECONDS));
+        let token = Token { text, expires, requested: now, refresh_at: refresh_time(now, expires, wanted) };
         self.cache.lock().entry(uid).or_default().insert(key, token.clone());
         Ok(token)
     }
@@ -92,9 +95,11 @@ impl Tokens {
     }
 }
 
-/// Returns the time at 80% of the token's lifetime, capped by [`MAX_AGE`].
-fn refresh_time(now: Timestamp, expires: Timestamp) -> Timestamp {
-    let life = expires.duration_since(now);
+/// Returns the time at 80% of the token's lifetime, capped by [`MAX_AGE`]. The `wanted` lifetime applies if the
+/// expiry shows that this clock and the API server's disagree.
+fn refresh_time(now: Timestamp, expires: Timestamp, wanted: SignedDuration) -> Timestamp {
+    let life =
+        Some(expires.duration_since(now)).filter(SignedDuration::is_positive).map_or(wanted, |it| it.min(wanted));
     now + (life * 8 / 10).min(MAX_AGE).max(SignedDuration::from_secs(1))
 }
 

@@ -1,10 +1,11 @@
-//! Verifies certificate chains with the same results as Go.
+//! Verifies certificate chains with the same results as Go, except that a trusted CA may be dated in the future.
 //!
 //! webpki verifies most chains. This module handles those that webpki rejects: X.509 v1 certificates, which OpenSSL
 //! creates when given no extensions; leaf certificates with `CA:TRUE`, which `openssl req -x509` creates; certificates
 //! with `anyExtendedKeyUsage`; and a self-signed CA certificate used as the leaf.
 
 use std::cell::Cell;
+use std::time::Duration;
 
 use rustls::client::danger::HandshakeSignatureValid;
 use rustls::crypto::verify_tls13_signature_with_raw_key;
@@ -31,8 +32,8 @@ pub enum Purpose {
     Server,
 }
 
-/// The trusted certificates of a CA file. Each is trusted as a leaf. Only those that may sign certificates and are
-/// currently valid act as trust anchors.
+/// The trusted certificates of a CA file. Each is trusted as a leaf. Only those that may sign certificates and
+/// have not expired act as trust anchors.
 #[derive(Debug)]
 pub struct CaBundle(Vec<CertificateDer<'static>>);
 
@@ -64,11 +65,13 @@ impl CaBundle {
         if self.0.contains(certificate) {
             return Ok(());
         }
-        let is_usable_ca = |c: &Certificate<'_>| c.may_sign() && c.check(purpose, now).is_ok();
-        let read = |c| Certificate::read(c).ok().filter(is_usable_ca);
-        let anchors = self.0.iter().filter_map(read).collect();
+        let read = |c| Certificate::read(c).ok().filter(Certificate::may_sign);
+        // A worker whose CA was created with the clock ahead must still be able to fetch the corrected one.
+        let is_anchor = |c: &Certificate<'_>| c.check(purpose, now.max(c.valid_from())).is_ok();
+        let anchors = self.0.iter().filter_map(read).filter(is_anchor).collect();
         // Only CAs in the trusted file may be X.509 v1 certificates.
-        let intermediates = others.iter().filter_map(read).filter(|c| c.is_ca()).collect();
+        let is_intermediate = |c: &Certificate<'_>| c.is_ca() && c.check(purpose, now).is_ok();
+        let intermediates = others.iter().filter_map(read).filter(is_intermediate).collect();
         let chains = ChainBuilder { anchors, intermediates, signatures_left: Cell::new(MAX_SIGNATURE_CHECKS) };
         if chains.found_by_webpki(certificate, purpose, now)
             || !leaf.has_unknown_critical_extension() && chains.reaches_anchor(&leaf, 0)
@@ -138,6 +141,11 @@ struct Certificate<'a> {
 impl<'a> Certificate<'a> {
     fn read(der: &'a CertificateDer<'a>) -> Result<Certificate<'a>, CertificateError> {
         Ok(Certificate { der, parsed: parse_x509(der)? })
+    }
+
+    fn valid_from(&self) -> UnixTime {
+        let seconds = u64::try_from(self.parsed.validity().not_before.timestamp()).unwrap_or_default();
+        UnixTime::since_unix_epoch(Duration::from_secs(seconds))
     }
 
     fn check(&self, purpose: Purpose, now: UnixTime) -> Result<(), CertificateError> {

@@ -6,6 +6,7 @@
 
 pub mod build_info;
 mod cert_chain;
+pub mod clock;
 pub mod config;
 pub mod connection_limit;
 pub mod core_dump;

@@ -14,6 +14,8 @@ pub enum Error {
     Key,
     #[error("the private key does not match any of the certificates")]
     Unpaired,
+    #[error("it is not a self-signed X.509 v3 certificate")]
+    NotRoot,
     #[error("the signer has expired: NotAfter={0}")]
     Expired(jiff::Timestamp),
     #[error("the certificate validity period is outside the range that X.509 supports")]

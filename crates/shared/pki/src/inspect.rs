@@ -21,7 +21,7 @@ pub struct CertificateInfo {
     pub(crate) public_key: Vec<u8>,
     /// The SHA-256 of the SubjectPublicKeyInfo in hex, as kubeadm uses to pin CAs (RFC 7469).
     pub pin: String,
-    der: Vec<u8>,
+    pub(crate) der: Vec<u8>,
 }
 
 impl CertificateInfo {

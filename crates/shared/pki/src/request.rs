@@ -17,6 +17,7 @@ use x509_parser::public_key::PublicKey;
 
 use crate::authority::{self, Authority, CertAndKey, Leaf};
 use crate::error::Error;
+use crate::inspect;
 use crate::key::{self, Algorithm};
 
 /// The size limit of a CSR in DER. Its certificate must fit beside it in the store, and into a TLS handshake.
@@ -25,8 +26,10 @@ const MAX_BYTES: usize = 64 << 10;
 /// The positions of fields in a TBSCertificate (RFC 5280, 4.1).
 const TBS_ALGORITHM_INDEX: usize = 2;
 const TBS_ISSUER_INDEX: usize = 3;
+const TBS_VALIDITY_INDEX: usize = 4;
 const TBS_SUBJECT_INDEX: usize = 5;
 const TBS_KEY_INDEX: usize = 6;
+const VERSION_TAG: u8 = 0xA0;
 
 /// The key usages, by their names in the Kubernetes API.
 const KEY_USAGES: [(&str, KeyUsagePurpose); 9] = [
@@ -273,6 +276,25 @@ impl Authority {
         self.re_sign(draft.der(), Some((request.raw_subject, request.raw_key)))
     }
 
+    /// Returns this root CA's certificate in PEM, changed to be valid from `now`. Everything that it has signed stays
+    /// valid, because its key, name, extensions and expiry are the same.
+    pub fn valid_from(&self, now: Timestamp) -> Result<String, Error> {
+        let own = inspect::facts(self.cert_pem())?;
+        let mut fields = sequence_members(&sequence_members(&own.der)?[0])?;
+        // An X.509 v1 certificate has no version field, so its other fields have different indexes.
+        if !own.is_signed_by(self.cert_pem()) || fields[0].first() != Some(&VERSION_TAG) {
+            return Err(Error::NotRoot);
+        }
+        let mut params = CertificateParams::default();
+        self.set_validity(&mut params, own.not_after.duration_since(now), now)?;
+        let draft = params.self_signed(self.issuer.key())?;
+        let drafted = sequence_members(&sequence_members(draft.der())?[0])?;
+        for index in [TBS_ALGORITHM_INDEX, TBS_VALIDITY_INDEX] {
+            fields[index].clone_from(&drafted[index]);
+        }
+        self.re_sign(&sequence(&[sequence(&fields)]), None)
+    }
+
     /// Signs a draft certificate again, optionally with a subject and key that rcgen cannot encode. Returns PEM. See
     /// docs/design/security.md. The issuer is replaced too, because rcgen drops repeated attributes from a name.
     pub(crate) fn re_sign(&self, draft: &[u8], subject_and_key: Option<(Vec<u8>, Vec<u8>)>) -> Result<String, Error> {
@@ -303,7 +325,6 @@ mod tests {
     use rcgen::{CertificateParams, KeyPair};
 
     use super::*;
-    use crate::inspect;
 
     #[test]
     fn a_request_is_signed_as_it_is_allowed() {

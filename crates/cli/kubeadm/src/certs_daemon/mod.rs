@@ -6,8 +6,8 @@
 //! (`readiness`). It retries the writes that admission refused during a command (`deferred`), and takes over the
 //! backups of a node that is reset.
 //!
-//! It reconciles on watch events, when its files change, when a certificate is due, and every few minutes in case the
-//! clock has been changed.
+//! It reconciles on watch events, when its files change, when a certificate is due, when the clock is set, and every few
+//! minutes.
 
 mod address;
 mod approve;
@@ -20,6 +20,7 @@ use std::sync::Arc;
 use std::sync::mpsc::{self, SyncSender};
 use std::time::Duration;
 
+use daemon::clock::SteadyClock;
 use daemon::health::Health;
 use daemon::watch_file::Watch;
 use host_setup::certs::{self, RenewalPolicy};
@@ -95,6 +96,7 @@ pub fn run(host: Host) -> anyhow::Result<()> {
         CertsDaemon::record_event(host, "Warning", "NodeAddressLost", message)
     });
     crate::registries::cluster::watch_secret(certs_daemon.host.clone());
+    watch_clock(wake.clone());
     watch_files(wake)?;
     reconcile_forever(certs_daemon, &woken)
 }
@@ -133,6 +135,15 @@ fn watch_files(wake: SyncSender<()>) -> anyhow::Result<()> {
         }
     });
     Ok(())
+}
+
+fn watch_clock(wake: SyncSender<()>) {
+    RUNTIME.spawn(async move {
+        loop {
+            SteadyClock::starting_at(Timestamp::now()).stepped(Timestamp::now).await;
+            wake.try_send(()).unwrap_or_default();
+        }
+    });
 }
 
 impl CertsDaemon {
@@ -214,8 +225,11 @@ impl CertsDaemon {
         }
         if !self.host.is_control_plane {
             files::write_if_changed(paths::CA.as_ref(), &state.bundle, files::PUBLIC_MODE)?;
-        } else if let Some(authority) = ca_rotation::published_ca_files(&api)? {
-            shared_keys::write(&self.host, &authority)?;
+        } else {
+            if let Some(authority) = ca_rotation::published_ca_files(&api)? {
+                shared_keys::write(&self.host, &authority)?;
+            }
+            ca_rotation::publish_redated_cas(&api, &self.host, &state.bundle)?;
         }
         Ok(ClusterState { bundle: files::text(paths::CA)?, ..state })
     }

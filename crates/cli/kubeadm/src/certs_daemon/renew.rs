@@ -10,7 +10,7 @@ use client::kubeconfig::Kubeconfig;
 use host_setup::certs::{self, RenewalPolicy};
 use host_setup::rest::{Api, SIGNING_REQUESTS, has_condition};
 use host_setup::{files, system};
-use jiff::Timestamp;
+use jiff::{SignedDuration, Timestamp};
 use pki::{CertAndKey, Leaf, Usage};
 use serde_json::json;
 
@@ -21,6 +21,7 @@ use crate::{paths, revocation};
 
 const KUBELET_KUBECONFIG: &str = "kubelet.conf";
 const CSR_TIMEOUT: Duration = Duration::from_secs(30);
+const MAX_CLOCK_SKEW: SignedDuration = SignedDuration::from_mins(1);
 
 /// Adds the files that it writes to `written`. With `token`, a node without a valid certificate requests one.
 pub fn ensure(
@@ -80,6 +81,7 @@ pub fn issue(
 ) -> anyhow::Result<()> {
     let now = Timestamp::now();
     if host.is_control_plane {
+        certs::redate_cas(&wanted.dirs.certs, certs::TIME_ZONE_ERROR, now, written)?;
         let sign = certs::signer(&wanted.dirs, host.key_algorithm(), host.certificate_validity(), now);
         let Some(endpoint) = host.virtual_endpoint() else { return wanted.ensure(&sign, renew, now, written) };
         // kubectl cannot fail over by itself, so only the administrators' kubeconfigs name the virtual IP.
@@ -100,14 +102,25 @@ pub fn issue(
         }
         let own = certs::embedded(&files::text(paths::etc(KUBELET_KUBECONFIG))?)
             .context("kubelet.conf has no embedded client certificate")?;
-        let has_expired = pki::inspect::facts(&own.cert_pem)?.expired(Timestamp::now());
+        let facts = pki::inspect::facts(&own.cert_pem)?;
+        let has_expired = !(facts.not_before..facts.not_after).contains(&Timestamp::now());
         ensure!(
             !has_expired || signer(leaf) == KUBELET_CLIENT,
-            "the client certificate in kubelet.conf has expired and must be renewed first"
+            "the client certificate in kubelet.conf has expired or is not valid yet, and must be renewed first"
         );
         request_certificate(&connect_as_node(wanted, &own, has_expired)?, leaf, host.key_algorithm(), has_expired)
     };
-    wanted.ensure(&request, renew, now, written)
+    let has_signer_clock = has_postdated_certificate(&wanted.dirs, now) && agrees_with_server(host, now);
+    certs::RequiredCredentials { has_signer_clock, ..wanted.clone() }.ensure(&request, renew, now, written)
+}
+
+fn has_postdated_certificate(dirs: &certs::Dirs, now: Timestamp) -> bool {
+    certs::each_expiration(dirs).into_iter().flatten().any(|one| !one.is_ca() && one.facts.not_before > now)
+}
+
+/// A worker whose clock is behind must not renew a certificate that is not valid yet: the next would be no better.
+fn agrees_with_server(host: &Host, now: Timestamp) -> bool {
+    host.api().and_then(|api| api.server_time()).is_ok_and(|time| time.duration_since(now).abs() < MAX_CLOCK_SKEW)
 }
 
 /// Connects as the node with the latest CAs and servers, which its kubeconfig may still lack. If its certificate has

@@ -112,6 +112,9 @@ fn renew_now(host: &Host, name: &str, dry_run: bool) -> anyhow::Result<()> {
         println!("[certs] would renew {}", names.join(", "));
         return Ok(());
     }
+    if host.is_control_plane {
+        certs::redate_cas(&wanted.dirs.certs, SignedDuration::MAX, Timestamp::now(), &mut written)?;
+    }
     renew::issue(host, &wanted, RenewalPolicy::Always, None, &mut written).map(|()| print_written_files(&written))
 }
 

@@ -281,7 +281,7 @@ impl Host {
             cluster: layout.name,
             server,
             others,
-            is_signer: self.is_control_plane,
+            has_signer_clock: self.is_control_plane,
             kubeconfigs,
             certificates,
         }

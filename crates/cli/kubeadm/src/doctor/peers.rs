@@ -157,7 +157,13 @@ fn kubelet_of(node: &Value) -> Option<(String, SocketAddr)> {
     Some((node["metadata"]["name"].as_str()?.to_owned(), SocketAddr::new(address, port)))
 }
 
-pub fn check_clock_skew(host: &Host) -> anyhow::Result<String> {
+pub fn check_clock(host: &Host) -> anyhow::Result<String> {
+    let certificates = host_setup::certs::each_expiration(&crate::config::dirs()).into_iter().flatten();
+    let (now, latest) = (Timestamp::now(), certificates.map(|one| one.facts.not_before).max().unwrap_or_default());
+    anyhow::ensure!(
+        latest <= now,
+        "the clock says {now:.0}, but certificates were issued at {latest}: it is behind, or was ahead then"
+    );
     let skew = |(name, at): (String, _)| {
         let api = host.api_at(at).ok()?.with_timeout(REQUEST_TIMEOUT);
         let (before, theirs, after) = (Timestamp::now(), api.server_time().ok()?, Timestamp::now());

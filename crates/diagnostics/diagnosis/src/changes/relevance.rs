@@ -79,7 +79,7 @@ pub fn field_relevance(object: &Reference, field: &Value, problem: &Problem) -> 
     let is_owner = problem.meta.owner.as_ref().is_some_and(|it| it.refers_to(kind, &object.namespace, &object.name));
     let service = problem.path.iter().rposition(|step| step.kind == "Service").unwrap_or(0);
     match cause {
-        Cause::NodeNotReady | Cause::NodePressure | Cause::VolumeNodeLost => return None,
+        Cause::NodeNotReady | Cause::NodePressure | Cause::WrongClock | Cause::VolumeNodeLost => return None,
         Cause::DuplicatePodIP | Cause::PodNetwork => return None,
         Cause::Finalizer | Cause::StuckTerminating => return None,
         _ => {}

@@ -15,7 +15,7 @@ const OBJECT_CHARS: usize = 36;
 pub fn sort_key(problem: &Problem) -> impl Ord + use<> {
     let tier = match problem.cause {
         Cause::NodeNotReady | Cause::NodePressure | Cause::NoController | Cause::NoScheduler | Cause::Webhook => 0,
-        Cause::PodNetwork | Cause::DuplicatePodIP => 0,
+        Cause::PodNetwork | Cause::DuplicatePodIP | Cause::WrongClock => 0,
         Cause::JobFailed | Cause::ContainerFailed | Cause::PodFailed | Cause::RolloutPaused => 2,
         Cause::Finalizer | Cause::StuckTerminating | Cause::DisruptionBudget | Cause::FieldConflict => 2,
         _ => 1,

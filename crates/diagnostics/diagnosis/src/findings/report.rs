@@ -69,6 +69,7 @@ pub enum Cause {
     DisruptionBudget,
     NodeNotReady,
     NodePressure,
+    WrongClock,
     Condition,
     Certificate,
     DNSFailure,

@@ -1,5 +1,5 @@
-//! Authenticates a node whose certificate has expired as a separate user, which may only request a new one
-//! (docs/design/security.md).
+//! Authenticates a node whose certificate has expired, or is not valid yet, as a separate user, which may only request
+//! a new one (docs/design/security.md).
 
 use std::sync::Arc;
 use std::time::Duration;

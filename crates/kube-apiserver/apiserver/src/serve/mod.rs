@@ -197,7 +197,7 @@ impl Peer {
     async fn expired_node(&self, chain: &Chain, path: &str) -> Option<User> {
         let may_ask =
             chain.api.config.flags.authentication.allow_expired_node_renewal && path.starts_with(SIGNING_REQUESTS);
-        let (user, expired_at) = (self.user.as_ref().filter(|_| may_ask)?, self.presented.expired_at()?);
+        let (user, expired_at) = (self.user.as_ref().filter(|_| may_ask)?, self.presented.end_if_out_of_date()?);
         Box::pin(expired::confirmed_expired_user(&*chain.api, user, expired_at)).await
     }
 

@@ -284,6 +284,15 @@ async fn a_node_whose_certificate_has_expired_is_known_for_one_thing() {
     let heard = lease(Timestamp::now()).to_string().into();
     admin.send(http::Method::PATCH, &format!("{leases}/n"), "application/merge-patch+json", heard).await;
     becomes("it has been heard of since", 401).await;
+
+    let tomorrow = Timestamp::now() + SignedDuration::from_hours(24);
+    let postdated = h.authority.issue(&pki::Leaf::client("system:node:n", Some("system:nodes")), tomorrow);
+    let postdated = postdated.expect("a leaf");
+    assert_eq!(h.certified(&postdated).get(REQUESTS).await.0, 403);
+    assert_eq!(h.certified(&postdated).get("/api/v1/nodes/n").await.0, 401);
+    let revoked = json!({"metadata": {"name": "coxswain-revoked-nodes"}, "data": {"n": then}});
+    admin.post("/api/v1/namespaces/kube-system/configmaps", &revoked).await;
+    until("the name was revoked", async || h.certified(&postdated).get(REQUESTS).await.0 == 401).await;
 }
 
 #[tokio::test]

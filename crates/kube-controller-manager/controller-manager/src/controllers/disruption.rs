@@ -62,7 +62,7 @@ pub fn build(setup: &mut Setup) -> Built {
         let mut covering = budgets.list_in(new.namespace());
         covering.retain(|budget| selects_pod(budget, new) || old.is_some_and(|old| selects_pod(budget, old)));
         queue.add_each(&covering);
-        if stale_disruption::stale_at(new).is_some() || covering.len() > 1 {
+        if stale_disruption::disrupted_since(new).is_some() || covering.len() > 1 {
             queue.add(Key::new(new.namespace(), &format!("{POD_KEY_PREFIX}{}", new.name())));
         }
     });

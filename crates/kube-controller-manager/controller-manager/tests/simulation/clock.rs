@@ -7,6 +7,8 @@ use tokio::time::Instant;
 
 thread_local! {
     static START: Cell<Option<Instant>> = const { Cell::new(None) };
+    /// How far the clock is from the true time.
+    static ERROR: Cell<SignedDuration> = const { Cell::new(SignedDuration::ZERO) };
 }
 
 /// Starts the clock. Every simulation starts at the same time of day.
@@ -17,5 +19,9 @@ pub fn start() {
 pub fn now() -> Timestamp {
     let start = START.get().expect("a world has begun on this thread");
     let since = SignedDuration::try_from(start.elapsed()).expect("less than an age");
-    Timestamp::constant(1_767_225_600, 0) + since
+    Timestamp::constant(1_767_225_600, 0) + since + ERROR.get()
+}
+
+pub fn set_error(hours: i64) {
+    ERROR.set(SignedDuration::from_hours(hours));
 }

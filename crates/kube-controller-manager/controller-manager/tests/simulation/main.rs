@@ -10,7 +10,7 @@
 //! ([`kubelet`]), the users ([`scenarios`]) and time are simulated.
 //!
 //! Faults: daemons are killed between any two writes, requests and responses are lost, watches lag, end or expire,
-//! nodes are unreachable for minutes, and one class of write is refused for a while ([`admission`]).
+//! nodes are unreachable for minutes, the clock is set, and one class of write is refused for a while ([`admission`]).
 //!
 //! Checks: all workloads converge and nothing is left over ([`convergence`]), nothing is written after that, and no
 //! surplus pod was ever created or counted ([`history`]).
@@ -37,6 +37,7 @@ mod verbs;
 mod world;
 
 use std::io::Write as _;
+use std::sync::Arc;
 use std::time::Duration;
 
 use scenarios::Scenario;
@@ -52,7 +53,8 @@ const CONVERGENCE_TIMEOUT: Duration = Duration::from_secs(30 * 60);
 const QUIET_PERIOD: Duration = Duration::from_secs(60);
 
 /// The events that a run of [`SAMPLE`] seeds must include to be meaningful.
-const MUST_HAPPEN: [&str; 20] = [
+const MUST_HAPPEN: [&str; 21] = [
+    "clock steps",
     "detachments that outlived their leader",
     "conflicts",
     "leaders killed beside a standby",
@@ -82,6 +84,7 @@ async fn simulate(seed: u64) -> Result<Counters, String> {
     let nodes = kubelet::Nodes::new(&world);
     let kubelets = [tokio::spawn(nodes.clone().heartbeat()), tokio::spawn(nodes.clone().run())];
     let daemons = [Daemon::keep(&world, world::controllers), Daemon::keep(&world, world::schedulers)];
+    tokio::spawn(step_clock(world.clone(), seed));
     world.scenario.play(&world, &nodes).await;
     world.stop_faults();
     // A watch delay that has already begun continues, and can still make a node unready (seed 9775).
@@ -103,6 +106,19 @@ async fn simulate(seed: u64) -> Result<Counters, String> {
     drop(daemons);
     kubelets.iter().for_each(tokio::task::JoinHandle::abort);
     Ok(world.counters())
+}
+
+/// In one seed of five, keeps setting the clock to the true time, or to an hour or a year before or after it.
+async fn step_clock(world: Arc<World>, seed: u64) {
+    let rng = rng::Rng::new(seed);
+    while seed.is_multiple_of(5) {
+        tokio::time::sleep(rng.millis(0..90_000)).await;
+        if !world.has_faults() {
+            return;
+        }
+        clock::set_error(*rng.pick(&[0, 1, -1, 365 * 24, -365 * 24]).expect("not empty"));
+        world.count("clock steps");
+    }
 }
 
 /// Checks that a converged cluster has no writes except Lease renewals.

@@ -6,7 +6,7 @@ use std::time::Duration;
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::core::v1::Pod;
 
-use crate::meta::Meta;
+use crate::meta::{Meta, is_from_wrong_clock};
 use crate::pods;
 
 /// The periods after a pod's start in which its CPU usage is not representative.
@@ -102,6 +102,9 @@ pub(super) fn is_ready(pod: &Pod, reading: Option<UsageSample>, cpu: Option<CpuW
     let Some(warm_up) = cpu.filter(|_| pods::phase(pod) != "Pending") else { return pods::phase(pod) != "Pending" };
     let Some((started, condition)) = started.zip(condition) else { return false };
     let ready = condition.status != "False";
+    if is_from_wrong_clock(started, now) {
+        return ready;
+    }
     let age = |at: Timestamp| Duration::try_from(at.duration_since(started)).unwrap_or_default();
     if age(now) < warm_up.period {
         let covered = reading.zip(since).is_some_and(|(reading, since)| reading.at >= since + reading.window);

@@ -6,7 +6,7 @@ use jiff::Timestamp;
 use k8s_openapi::api::core::v1::Service;
 
 use super::{has_ingress, is_managed};
-use crate::meta::after_seconds;
+use crate::meta::delay_end;
 use crate::plan::{Plan, reference, warning};
 
 /// How long another controller gets to assign an address or add its finalizer.
@@ -25,7 +25,7 @@ pub fn plan(service: &Service, services: &[Arc<Service>], now: Timestamp) -> Pla
     if !is_unclaimed(service) || services.iter().any(|other| is_managed(other) && has_ingress(other)) {
         return plan;
     }
-    let due = service.metadata.creation_timestamp.as_ref().map_or(now, |time| after_seconds(time.0, GRACE_SECONDS));
+    let due = service.metadata.creation_timestamp.as_ref().map_or(now, |time| delay_end(time.0, GRACE_SECONDS, now));
     if now < due {
         plan.requeue_at(due, now);
     } else {
@@ -39,6 +39,7 @@ mod tests {
     use serde_json::{Value, json};
 
     use super::*;
+    use crate::meta::after_seconds;
     use crate::testing::object;
 
     const CREATED: &str = "2026-01-01T00:00:00Z";

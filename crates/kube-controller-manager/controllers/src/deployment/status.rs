@@ -3,7 +3,7 @@
 use k8s_openapi::api::apps::v1::{Deployment, DeploymentCondition, DeploymentStatus, ReplicaSetStatus};
 
 use super::Rollout;
-use crate::meta::{Meta, after_seconds, nonzero, time};
+use crate::meta::{Meta, after_seconds, is_from_wrong_clock, nonzero, time};
 use crate::plan::Op;
 
 pub const PROGRESSING: &str = "Progressing";
@@ -117,7 +117,7 @@ impl Rollout<'_> {
         if is_rollout_complete(self.deployment, self.replicas, status) {
             let message = format!("{subject} has successfully progressed.");
             set_condition(status, PROGRESSING, "True", NEW_SET_AVAILABLE, message, self.now);
-        } else if has_progressed(&before, status) {
+        } else if has_progressed(&before, status) || current.is_some_and(|it| self.is_waiting_on_wrong_clock(it)) {
             let message = format!("{subject} is progressing.");
             let since = current
                 .filter(|condition| condition.status.as_deref() == Some("True"))
@@ -131,6 +131,13 @@ impl Rollout<'_> {
             let message = format!("{subject} has timed out progressing.");
             set_condition(status, PROGRESSING, "False", TIMED_OUT, message, self.now);
         }
+    }
+
+    /// Whether the deadline counts from a time in the future, and so must start again.
+    fn is_waiting_on_wrong_clock(&self, progressing: &DeploymentCondition) -> bool {
+        progressing.status.as_deref() == Some("True")
+            && progressing.reason.as_deref() != Some(NEW_SET_AVAILABLE)
+            && progressing.last_update_time.as_ref().is_some_and(|from| is_from_wrong_clock(from.0, self.now))
     }
 
     fn timed_out(&self, status: &DeploymentStatus) -> bool {

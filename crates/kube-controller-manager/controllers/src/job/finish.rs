@@ -89,6 +89,7 @@ impl JobSync<'_> {
         if at <= self.now {
             return Some(("DeadlineExceeded", "Job was active longer than specified deadline".to_owned()));
         }
+        self.plan.warn_of_wrong_clock(&reference(self.job), "activeDeadlineSeconds", start.0, self.now);
         self.plan.requeue_at(at, self.now);
         None
     }

@@ -8,7 +8,7 @@ use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{ContainerStatus, EnvVar, EnvVarSource, ObjectFieldSelector, Pod};
 
 use super::{COMPLETION_INDEX, JobSync, TRACKING_FINALIZER, indexes, remove_tracking_finalizer, to_i32};
-use crate::meta::{Meta, after_seconds};
+use crate::meta::{Meta, after_seconds, is_from_wrong_clock};
 use crate::metrics::JOB_PODS_CREATED;
 use crate::plan::{Guard, Op, Target};
 use crate::pods;
@@ -44,7 +44,7 @@ impl JobSync<'_> {
             self.start_indexed_pods(missing);
             return;
         }
-        if let Some(at) = self.backoff_until.filter(|at| *at > self.now) {
+        if let Some(at) = self.backoff_until.filter(|at| self.is_backing_off(*at)) {
             self.plan.requeue_at(at, self.now);
             return;
         }
@@ -60,7 +60,8 @@ impl JobSync<'_> {
     /// not run through all the other indexes.
     fn start_indexed_pods(&mut self, missing: usize) {
         let latest = self.latest_failures();
-        let due = |index: &i32| latest.get(index).map(|failed| self.retry_time(failed)).filter(|at| *at > self.now);
+        let due =
+            |index: &i32| latest.get(index).map(|failed| self.retry_time(failed)).filter(|at| self.is_backing_off(*at));
         let next = latest.keys().filter_map(due).min();
         let ops: Vec<Op> = self
             .free_indexes()
@@ -72,6 +73,11 @@ impl JobSync<'_> {
         if let Some(at) = next {
             self.plan.requeue_at(at, self.now);
         }
+    }
+
+    /// A backoff that ends later than the longest can has started on a node whose clock is ahead, and is skipped.
+    fn is_backing_off(&self, until: Timestamp) -> bool {
+        until > self.now && !is_from_wrong_clock(after_seconds(until, -MAX_BACKOFF_SECONDS), self.now)
     }
 
     fn desired_active(&self, active: i32) -> i32 {

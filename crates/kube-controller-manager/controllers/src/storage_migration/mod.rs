@@ -16,7 +16,7 @@ use k8s_openapi::apiextensions_apiserver::pkg::apis::apiextensions::v1::CustomRe
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Condition;
 use serde_json::{Value, json};
 
-use crate::meta::{Meta, after_seconds, time};
+use crate::meta::{Meta, delay_end, time};
 use crate::plan::{Op, PatchType, Plan, Target};
 
 const RUNNING: &str = "Running";
@@ -79,7 +79,7 @@ pub fn next_step<'a>(migrations: &'a [Migration], crd: Option<&Value>, now: Time
         // Upstream's controller ends a migration in two writes, and may have stopped between them.
         return Step::Plan(finish(migration.clone(), crd, now));
     }
-    let propagated = after_seconds(running.last_transition_time.0, CRD_PROPAGATION_SECONDS);
+    let propagated = delay_end(running.last_transition_time.0, CRD_PROPAGATION_SECONDS, now);
     if crd.is_some() && checkpoint(migration).is_none() && propagated > now {
         plan.requeue_at(propagated, now);
         return Step::Plan(plan);
@@ -131,7 +131,7 @@ pub fn fail(migration: &Migration, crd: Option<&Value>, error: &str, now: Timest
 
 /// Handles a resource that is not in discovery. Its CRD may have just been created.
 pub fn plan_unserved_resource(migration: &Migration, crd: Option<&Value>, now: Timestamp) -> Plan {
-    if after_seconds(migration.created(), DISCOVERY_TIMEOUT_SECONDS) > now {
+    if delay_end(migration.created(), DISCOVERY_TIMEOUT_SECONDS, now) > now {
         return Plan { requeue_after: Some(Duration::from_secs(2)), ..Plan::default() };
     }
     fail(migration, crd, "resource does not exist in discovery: check the group and plural name in spec.resource", now)

@@ -20,7 +20,7 @@ use k8s_openapi::api::storage::v1::{CSIDriver, VolumeAttachment, VolumeAttachmen
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use serde_json::json;
 
-use crate::meta::{Meta, after_seconds};
+use crate::meta::{Meta, after_seconds, delay_end};
 use crate::metrics::{FORCED_DETACHES, Sample};
 use crate::node_lifecycle::is_ready;
 use crate::plan::{Guard, Op, PatchType, Plan, Target, normal, reference, warning};
@@ -377,7 +377,7 @@ pub fn report_timeouts(observed: &ObservedState, now: Timestamp, plan: &mut Plan
         if attachment.status.as_ref().is_some_and(|status| status.attached || status.attach_error.is_some()) {
             continue;
         }
-        let (deadline, spec) = (after_seconds(attachment.created(), ATTACH_TIMEOUT_SECONDS), &attachment.spec);
+        let (deadline, spec) = (delay_end(attachment.created(), ATTACH_TIMEOUT_SECONDS, now), &attachment.spec);
         if now < deadline {
             plan.requeue_at(deadline, now);
             continue;

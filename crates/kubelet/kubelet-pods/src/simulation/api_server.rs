@@ -27,7 +27,7 @@ async fn serve(world: SharedWorld, request: Request<Body>) -> Result<Response<Bo
     // The kubelet does not read the spec of a response, and encoding it is slow.
     let brief = |pod: &Pod| Pod { metadata: pod.metadata.clone(), spec: None, status: pod.status.clone() };
     let world = &mut *world.lock();
-    let outcome = if clock::now() < world.api_down_until {
+    let outcome = if clock::simulated::true_time() < world.api_down_until {
         world.record(Fault::FailedApiRequest, uid);
         Err(503)
     } else if head.uri.path() == "/api/v1/pods" {

@@ -30,7 +30,7 @@ faults! {
     FailedCall, LostReply, LostEvent, FailedApiRequest,
     RestartDuringStart, RestartDuringStop, RestartDuringResize,
     InPlaceResize, RestartingResize, FailedResize, DeferredResize, InfeasibleResize,
-    RestartDuringHook, FailedHook, Reboot,
+    RestartDuringHook, FailedHook, Reboot, ClockStep,
     Deletion, ForcedDeletion,
 }
 
@@ -77,6 +77,13 @@ pub fn reboot(world: &mut World) {
     Vec::from_iter(world.sandboxes.keys().cloned()).iter().for_each(|id| world.stop_sandbox(id));
 }
 
+/// Sets the node's clock to the true time, or to an hour or a year before or after it.
+pub fn step_clock(world: &mut World, rng: &mut StdRng) {
+    let hours = pick(&[0, 1, -1, 365 * 24, -365 * 24], rng);
+    world.record(Fault::ClockStep, &format!("{hours} h"));
+    clock::simulated::ERROR.set(jiff::SignedDuration::from_hours(hours));
+}
+
 pub fn create_pod(world: &mut World, rng: &mut StdRng) {
     let (uid, policy) = (format!("pod{}", world.next_serial()), pick(&["Always", "Always", "OnFailure", "Never"], rng));
     let names: [&[&str]; 2] = [
@@ -103,7 +110,7 @@ pub fn inject(world: &mut World, rng: &mut StdRng) {
     let active = Vec::from_iter(world.pods.iter().filter(|(_, pod)| !has_ended(pod)).map(|(uid, _)| uid.clone()));
     let Some(uid) = active.choose(rng).filter(|_| active.len() > 1) else { return create_pod(world, rng) };
     let running = (0..world.instances.len()).filter(|index| world.instances[*index].is_running()).choose(rng);
-    let until = clock::now() + Duration::from_secs(rng.random_range(2..15));
+    let until = clock::simulated::true_time() + Duration::from_secs(rng.random_range(2..15));
     // Often make calls fail right after a fault, because the kubelet's reaction to it is where that matters most.
     if rng.random_bool(0.3) {
         world.cri_flaky_until = until;
@@ -152,7 +159,7 @@ fn resize(world: &mut World, uid: &str, rng: &mut StdRng) {
 /// Requests a graceful deletion.
 pub fn delete(world: &mut World, uid: &str) {
     let mut pod = Pod::clone(&world.pods[uid]);
-    pod.metadata.deletion_timestamp.get_or_insert(Time(clock::now()));
+    pod.metadata.deletion_timestamp.get_or_insert(Time(clock::simulated::true_time()));
     pod.metadata.deletion_grace_period_seconds = Some(podsync::pod::grace_period(&pod));
     world.store_pod(pod);
 }

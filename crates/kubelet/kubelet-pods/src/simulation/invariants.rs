@@ -127,7 +127,9 @@ pub fn check_stop_allowed(world: &World, instance: &Instance, grace_seconds: i64
     let (whole, pre_stop) = (spec::grace_period(pod).min(cap), hooks(pod, instance).pre_stop);
     let is_right = match instance.deadline {
         _ if is_sidecar => true,
-        Some(deadline) => (deadline.duration_since(clock::now()).as_secs()..=whole).contains(&grace_seconds),
+        Some(deadline) => {
+            (deadline.duration_since(clock::simulated::true_time()).as_secs()..=whole).contains(&grace_seconds)
+        }
         None if pre_stop.is_some() => (2..=whole).contains(&grace_seconds),
         None => grace_seconds == whole,
     };

@@ -168,7 +168,7 @@ impl Kubelet {
                 duration = duration.saturating_sub(TICK);
                 self.world.lock().tick();
             }
-            clock::simulated::stop_at(clock::now());
+            clock::simulated::stop_at(clock::simulated::true_time());
         });
         if HAS_PANICKED.take() {
             self.world.lock().record_violation("kubelet", Err(anyhow::anyhow!("a task panicked")));
@@ -189,7 +189,7 @@ impl Kubelet {
             _ => None,
         }));
         meanwhile(&mut world);
-        clock::simulated::stop_at(clock::now() + downtime);
+        clock::simulated::stop_at(clock::simulated::true_time() + downtime);
         world.tick();
         world.log("* kubelet started");
         drop(world);
@@ -207,7 +207,7 @@ impl Kubelet {
 
 /// Stands in for the pod informer: lists, then delivers changes in order with a delay.
 async fn run_fake_informer(world: SharedWorld, deps: Arc<dyn WorkerDeps>, pods: Arc<Pods>) {
-    while clock::now() < world.lock().api_down_until {
+    while clock::simulated::true_time() < world.lock().api_down_until {
         tokio::time::sleep(TICK).await;
     }
     let (watch, mut changes) = futures::channel::mpsc::unbounded();

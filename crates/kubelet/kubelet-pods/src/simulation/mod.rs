@@ -54,6 +54,7 @@ fn simulate(seed: u64) -> SharedWorld {
     faults::create_pod(&mut world.lock(), &mut rng);
     faults::create_pod(&mut world.lock(), &mut rng);
     let mut kubelet = Kubelet::start(&world, kubelet::settings(root.path()));
+    let steps_clock = seed % 2 == 1;
     for _ in 0..FAULTS_PER_SEED {
         kubelet.run_for(faults::random_pause(&mut rng));
         if rng.random_bool(0.15) {
@@ -63,7 +64,12 @@ fn simulate(seed: u64) -> SharedWorld {
                 } else if rng.random_bool(0.2) {
                     faults::reboot(world);
                 }
+                if steps_clock && rng.random_bool(0.5) {
+                    faults::step_clock(world, &mut rng);
+                }
             });
+        } else if steps_clock && rng.random_bool(0.15) {
+            faults::step_clock(&mut world.lock(), &mut rng);
         } else {
             faults::inject(&mut world.lock(), &mut rng);
         }

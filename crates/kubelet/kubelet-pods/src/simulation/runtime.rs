@@ -90,7 +90,7 @@ async fn delay_or_drop(world: &SharedWorld, name: &str, fault: Fault) -> Result<
     let latency = world.lock().latency(name, max_millis);
     sleep(latency).await;
     let mut world = world.lock();
-    if clock::now() < world.cri_flaky_until && world.random_below("failure", one_in) == 0 {
+    if clock::simulated::true_time() < world.cri_flaky_until && world.random_below("failure", one_in) == 0 {
         world.record(fault, name);
         world.faults.extend((name == "update_container_resources").then_some(Fault::FailedResize));
         return Err(Status::unavailable("injected failure"));
@@ -243,7 +243,7 @@ fn start_container(world: &mut World, request: StartContainerRequest) -> Result<
     }
     world.log(&format!("start {id}"));
     world.record_violation(id, invariants::check_start_allowed(world, &world.instances[index]));
-    let done_at = clock::now() + world.latency("init", 3000);
+    let done_at = clock::simulated::true_time() + world.latency("init", 3000);
     let instance = &mut world.instances[index];
     instance.status.set_state(ContainerState::ContainerRunning);
     instance.status.started_at = now_nanos();
@@ -254,8 +254,8 @@ fn start_container(world: &mut World, request: StartContainerRequest) -> Result<
 /// As with containerd, a cancelled call has sent the stop signal but does not kill the process.
 async fn stop_container(world: &SharedWorld, request: StopContainerRequest) -> Result<StopContainerResponse> {
     let index = send_stop_signal(&mut world.lock(), &request)?;
-    let deadline = clock::now() + Duration::from_secs(request.timeout.unsigned_abs());
-    while world.lock().instances[index].is_running() && clock::now() < deadline {
+    let deadline = clock::simulated::true_time() + Duration::from_secs(request.timeout.unsigned_abs());
+    while world.lock().instances[index].is_running() && clock::simulated::true_time() < deadline {
         sleep(Duration::from_millis(100)).await;
     }
     world.lock().exit(index, 137);
@@ -272,11 +272,11 @@ fn send_stop_signal(world: &mut World, request: &StopContainerRequest) -> Result
         world.instances[index].was_signalled = true;
         world.instances[index]
             .deadline
-            .get_or_insert(clock::now() + Duration::from_secs(request.timeout.unsigned_abs()));
+            .get_or_insert(clock::simulated::true_time() + Duration::from_secs(request.timeout.unsigned_abs()));
         if world.ignores_signals.unwrap_or(world.random_below(id, 3) == 0) {
             world.record(Fault::IgnoredSignal, id);
         } else {
-            world.instances[index].exits_at = Some(clock::now() + world.latency("exit", 1000));
+            world.instances[index].exits_at = Some(clock::simulated::true_time() + world.latency("exit", 1000));
         }
     }
     Ok(index)

@@ -102,6 +102,7 @@ pub fn now_nanos() -> i64 {
 impl World {
     pub fn new(seed: u64) -> SharedWorld {
         clock::simulated::stop_at(START);
+        clock::simulated::ERROR.take();
         Arc::new(Mutex::new(World { seed, ..World::default() }))
     }
 
@@ -122,8 +123,8 @@ impl World {
     }
 
     pub fn log(&mut self, line: &str) {
-        self.steps.insert(clock::now());
-        self.history.push(format!("{:8.3} {line}", clock::now().duration_since(START).as_secs_f64()));
+        self.steps.insert(clock::simulated::true_time());
+        self.history.push(format!("{:8.3} {line}", clock::simulated::true_time().duration_since(START).as_secs_f64()));
     }
 
     pub fn record(&mut self, fault: Fault, subject: &str) {
@@ -161,7 +162,7 @@ impl World {
 
     /// Ends the processes whose time has come.
     pub fn tick(&mut self) {
-        let now = clock::now();
+        let now = clock::simulated::true_time();
         for index in 0..self.instances.len() {
             if self.instances[index].exits_at.take_if(|at| *at <= now).is_some() {
                 self.exit(index, 0);
@@ -177,7 +178,7 @@ impl World {
     }
 
     fn send_exit_event(&mut self, id: String) {
-        if clock::now() < self.cri_flaky_until && self.random_below("event", 2) == 0 {
+        if clock::simulated::true_time() < self.cri_flaky_until && self.random_below("event", 2) == 0 {
             self.record(Fault::LostEvent, &id);
         } else {
             self.events.take_if(|events| events.unbounded_send(Event::Exited { id }).is_err());

@@ -62,7 +62,8 @@ struct Cache {
 /// A fetch leads to `Fetched` or `Failed`. Both expire, and a 401 returns `Fetched` to `Empty`.
 enum State {
     Empty,
-    Fetched(Arc<Credential>),
+    /// Holds the time of the fetch, which shows whether the clock has been set back since.
+    Fetched(Arc<Credential>, Timestamp),
     Failed(CredentialError, Instant),
 }
 
@@ -111,7 +112,11 @@ impl User {
             Provider::Cached(cache) => cache.clone().lock_owned().await,
         };
         match &cache.state {
-            State::Fetched(known) if known.expires.is_none_or(|at| Timestamp::now() < at) => return Ok(known.clone()),
+            State::Fetched(known, since)
+                if known.expires.is_none_or(|end| (*since..end).contains(&Timestamp::now())) =>
+            {
+                return Ok(known.clone());
+            }
             State::Failed(error, at) if at.elapsed() < FAILURE_TTL => return Err(error.clone()),
             _ => {}
         }
@@ -119,7 +124,10 @@ impl User {
         let fetch = tokio::spawn(async move {
             let result =
                 cache.source.fetch().await.map(Arc::new).map_err(|error| CredentialError(format!("{error:#}")));
-            cache.state = result.clone().map_or_else(|error| State::Failed(error, Instant::now()), State::Fetched);
+            cache.state = match result.clone() {
+                Ok(credential) => State::Fetched(credential, Timestamp::now()),
+                Err(error) => State::Failed(error, Instant::now()),
+            };
             result
         });
         fetch.await.map_err(|error| CredentialError(error.to_string()))?
@@ -129,7 +137,7 @@ impl User {
     pub(super) async fn invalidate(&self, rejected: &Arc<Credential>) {
         let Provider::Cached(cache) = &self.provider else { return };
         let mut cache = cache.lock().await;
-        if matches!(&cache.state, State::Fetched(known) if Arc::ptr_eq(known, rejected)) {
+        if matches!(&cache.state, State::Fetched(known, _) if Arc::ptr_eq(known, rejected)) {
             cache.state = State::Empty;
         }
     }

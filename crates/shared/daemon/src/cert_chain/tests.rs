@@ -89,6 +89,16 @@ fn what_is_trusted_is_believed_itself_while_it_is_valid() {
 }
 
 #[test]
+fn only_a_trusted_ca_may_be_dated_in_the_future() {
+    let postdate = |params: &mut CertificateParams| params.not_before = date_time_ymd(3000, 1, 1);
+    let root = authority(postdate);
+    assert_eq!(verify(&root, &signed(&root, |_| {}), &[]), Ok(()));
+    assert_eq!(verify(&root, &signed(&root, postdate), &[]), Err(CertificateError::NotValidYet));
+    let intermediate = between(&root, postdate);
+    assert_eq!(verify(&root, &signed(&intermediate, |_| {}), &[&intermediate]), UNKNOWN);
+}
+
+#[test]
 fn chains_are_as_long_as_authorities_allow() {
     let short = authority(|params| params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0)));
     let long = authority(|_| {});

@@ -176,11 +176,12 @@ impl PeerCertificates {
         Some(self.validity.as_ref()?.not_after.timestamp() - i64::try_from(UnixTime::now().as_secs()).ok()?)
     }
 
-    /// Returns the Unix time at which the certificate expired, if expiry is the only reason to reject it.
-    pub fn expired_at(&self) -> Option<u64> {
-        let end = u64::try_from(self.validity.as_ref()?.not_after.timestamp()).ok()?;
-        let then = UnixTime::since_unix_epoch(Duration::from_secs(end));
-        (then < UnixTime::now() && self.trust.trusts_at(&self.chain, then)).then_some(end)
+    /// Returns the Unix time at which the certificate's validity ends, if the only reason to reject it is that it has
+    /// expired or is not valid yet.
+    pub fn end_if_out_of_date(&self) -> Option<u64> {
+        let validity = self.validity.as_ref().filter(|validity| !validity.is_valid())?;
+        let end = u64::try_from(validity.not_after.timestamp()).ok()?;
+        self.trust.trusts_at(&self.chain, UnixTime::since_unix_epoch(Duration::from_secs(end))).then_some(end)
     }
 
     /// Returns whether the chain is trusted. Signatures are verified again after a CA reload, and after

@@ -12,6 +12,7 @@ use crate::syntax::text;
 
 /// The default duration of a node's Lease.
 const MIN_HEARTBEAT_SECONDS: i64 = 40;
+const MAX_CLOCK_SKEW_SECONDS: i64 = 60;
 const PRESSURES: [(&str, &str); 4] = [
     ("MemoryPressure", "Find the pods that use more memory than they request. Add memory, or move pods off the node."),
     ("DiskPressure", "Free disk space or inodes on the node."),
@@ -21,6 +22,7 @@ const PRESSURES: [(&str, &str); 4] = [
 
 pub fn check(cx: &mut Investigation<'_>, node: &Value) {
     check_conditions(cx, node);
+    check_clock(cx, node.name());
     if node.flag("/spec/unschedulable") {
         cx.note("is cordoned");
         if !cx.is_scan() || node.is_ready() {
@@ -91,8 +93,8 @@ fn check_readiness(cx: &mut Investigation<'_>, node: &Value) {
             .facts(node.condition("Ready", "Unknown").map(text::condition))
             .facts(heartbeat.map(|age| format!("The last heartbeat was {age} ago")))
             .fix(&format!(
-                "Check that the machine and its kubelet are running, and can reach the API server. If it is lost, \
-                 `kubeadm recover node {name}` restores its volumes elsewhere and releases its pods."
+                "Check that the machine and its kubelet are running, can reach the API server, and have the right time. \
+                 If it is lost, `kubeadm recover node {name}` restores its volumes elsewhere and releases its pods."
             ));
     } else {
         check_heartbeat(cx, name);
@@ -114,6 +116,18 @@ fn check_heartbeat(cx: &mut Investigation<'_>, name: &str) {
         .group_by(name)
         .fact(format!("The last heartbeat was {} ago", text::duration(age)))
         .fix("Check that the machine and its kubelet are running, can reach the API server, and have the right time.");
+    }
+}
+
+/// A kubelet dates its heartbeats by its own clock. One that is behind looks like a missing heartbeat.
+fn check_clock(cx: &mut Investigation<'_>, name: &str) {
+    let lease = cx.read(LEASE, NODE_LEASES, name);
+    let Some(lease) = cx.or_not_examined("the heartbeats of nodes", lease).flatten() else { return };
+    let ahead = -cx.age(&lease, "/spec/renewTime");
+    if ahead > MAX_CLOCK_SKEW_SECONDS {
+        cx.report(Cause::WrongClock, &format!("The clock of node {name} is or was ahead of the API server's"))
+            .fact(format!("Its last heartbeat is dated {} in the future", text::duration(ahead)))
+            .fix("Run `timedatectl set-ntp true` on the node and the control plane. If certificates stay invalid, run `kubeadm doctor` there.");
     }
 }
 
