@@ -53,6 +53,8 @@ class Machines:
     def __init__(self, work: Path) -> None:
         self.work, self.shared = work, work / "shared"
         self.running: dict[str, subprocess.Popen[bytes]] = {}
+        # Shell code that runs before each script on a host.
+        self.prelude = ""
         # The address with which each host boots.
         self.addresses = {host: f"172.31.0.{11 + i}" for i, host in enumerate(HOSTS)}
         self.program = Path(__file__).parent / "../hosts/host"
@@ -82,7 +84,7 @@ class Machines:
     def sh(self, host: str, script: str, stdin: str = "", seconds: int = COMMAND_SECONDS) -> str:
         enter = ["run", host, "env", "KUBECONFIG=/etc/kubernetes/admin.conf"]
         try:
-            return shell(script, self.program, self.work, *enter, stdin=stdin, seconds=seconds)
+            return shell(self.prelude + script, self.program, self.work, *enter, stdin=stdin, seconds=seconds)
         except Failure as failure:
             raise Failure(f"on {host}: {failure}") from None
 

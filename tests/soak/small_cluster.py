@@ -129,5 +129,6 @@ class SmallCluster:
 
     def remove(self) -> None:
         self.observers.stop()
+        self.machines.prelude = ""
         for host in ("cp-1", *self.workers):
             self.wipe(host)

@@ -11,6 +11,7 @@ import tempfile
 from pathlib import Path
 
 import checker
+import clocks
 import data_loss
 import doctor
 import faults
@@ -24,8 +25,8 @@ from small_cluster import SmallCluster
 from workloads import Images
 
 CLONE_NEWNS = 0x20000
-# This is no fault of the five hosts. It runs before them, on a cluster of its own.
-DATA_LOSS = "data-loss"
+# These are no faults of the five hosts. Each runs before them, on a cluster of its own.
+SCENARIOS = {"data-loss": data_loss.run, "clocks": clocks.run}
 # The programs of new.deb with a higher version, so that --package needs no second file.
 NEWER_PACKAGE = """dpkg-deb --raw-extract shared/new.deb tree
 sed -i '/^Version:/s/$/+fleet/' tree/DEBIAN/control
@@ -39,7 +40,7 @@ def arguments() -> argparse.Namespace:
     add = parser.add_argument
     add("--minutes", type=int, default=60, help="how long to inject faults (default: 60); each runs at least once")
     add("--seed", type=int, default=random.randrange(1 << 31), help="selects the faults' order, hosts and durations")
-    kinds = (DATA_LOSS, *KINDS)
+    kinds = (*SCENARIOS, *KINDS)
     add("--only", nargs="+", choices=kinds, default=kinds, metavar="FAULT", help=f"any of: {', '.join(kinds)}")
     add("--package", type=Path, help="test this Debian package instead of the built programs")
     # Without this, the other arguments are only validated, which hack/test does before it builds anything.
@@ -88,24 +89,24 @@ def run_fault(env: Environment, fault: Fault, reported: set[str]) -> None:
         env.machines.save_diagnostics(history.out / f"{began:.0f}-{fault.kind}")
 
 
-def lose_data(env: Environment) -> list[str]:
-    history = History(env.history.out / DATA_LOSS)
+def run_scenario(env: Environment, name: str) -> list[str]:
+    history = History(env.history.out / name)
     history.out.mkdir()
     cluster = SmallCluster(env.machines, history, WORKERS)
     try:
-        data_loss.run(cluster)
+        SCENARIOS[name](cluster)
         return []
     except Failure as failure:
         env.machines.save_diagnostics(history.out / "end")
-        return [f"{DATA_LOSS}: {failure}"]
+        return [f"{name}: {failure}"]
     finally:
         cluster.remove()
 
 
 def run(args: argparse.Namespace, env: Environment) -> list[str]:
     copy_inputs(args, env.machines)
-    problems = lose_data(env) if DATA_LOSS in args.only else []
-    args.only = [kind for kind in args.only if kind != DATA_LOSS]
+    problems = [problem for name in SCENARIOS if name in args.only for problem in run_scenario(env, name)]
+    args.only = [kind for kind in args.only if kind not in SCENARIOS]
     return problems + (inject_faults(args, env) if args.only else [])
 
 

@@ -48,6 +48,13 @@ pub fn deletion_timestamp(object: &Value) -> Option<Timestamp> {
     time(text(object, "deletionTimestamp"))
 }
 
+/// Returns when a Lease was last renewed, by the earlier of the holder's clock and the API server's.
+pub fn lease_renewal_time(lease: &Value) -> Option<Timestamp> {
+    let writes = lease["metadata"]["managedFields"].as_array().into_iter().flatten();
+    let claimed = time(lease["spec"]["renewTime"].as_str()?)?;
+    Some(writes.filter_map(|write| time(write["time"].as_str()?)).max().map_or(claimed, |seen| seen.min(claimed)))
+}
+
 pub fn is_deleting(object: &Value) -> bool {
     object["metadata"].get("deletionTimestamp").is_some_and(|t| !t.is_null())
 }

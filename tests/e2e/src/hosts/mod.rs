@@ -133,6 +133,7 @@ pub const ALL: &[Case] = cases![
     doctor::doctor_finds_a_lost_worker_and_its_volume,
     families::two_families_with_ipv4_first,
     families::two_families_with_ipv6_first,
+    families::hosts_without_ipv4_form_a_cluster,
     cloud::cloud_source_checks_pass_by_default,
     cloud::cloud_controllers_may_set_other_addresses,
     cloud::cloud_addresses_of_others_get_no_certificate,

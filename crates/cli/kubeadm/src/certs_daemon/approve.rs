@@ -122,11 +122,7 @@ impl Approver<'_> {
     /// certificate, so somebody else is presenting this one.
     fn was_offline_since(&self, node: &str, expired: i64) -> bool {
         let is_named = |object: &&Value| object["metadata"]["name"] == node;
-        let renewed = self
-            .leases
-            .iter()
-            .find(is_named)
-            .and_then(|lease| lease["spec"]["renewTime"].as_str()?.parse::<Timestamp>().ok());
+        let renewed = self.leases.iter().find(is_named).and_then(api::meta::lease_renewal_time);
         self.nodes.iter().any(|known| is_named(&known)) && renewed.is_some_and(|renewed| renewed.as_second() <= expired)
     }
 

@@ -7,7 +7,6 @@ use std::time::Duration;
 use apiserver_model::user::{UNAUTHENTICATED, User};
 use apiserver_storage::cache::ResourceStore;
 use apiserver_storage::listers::Listers;
-use jiff::Timestamp;
 
 const CACHE_SYNC_TIMEOUT: Duration = Duration::from_secs(3);
 
@@ -27,8 +26,8 @@ pub async fn confirmed_expired_user(api: &dyn Listers, user: &User, expired_at: 
 pub fn expired_node_user(api: &dyn Listers, user: &User, expired_at: u64) -> Option<User> {
     let node = user.node_name()?;
     api.cached("minions").get(node)?;
-    let lease = leases(api).cached("kube-node-lease", node)?.outline();
-    let renewed_at: Timestamp = lease["spec"]["renewTime"].as_str()?.parse().ok()?;
+    let lease = leases(api).cached("kube-node-lease", node)?.value();
+    let renewed_at = api::meta::lease_renewal_time(&lease)?;
     // A node that has renewed its Lease since the expiry had a newer certificate, so someone else holds this one.
     (renewed_at.as_second() <= expired_at.try_into().ok()?).then(|| User {
         name: format!("coxswain:expired-node:{node}"),
