@@ -7,7 +7,6 @@ use controllers::balancer::AddressRange;
 use host_setup::rest::{Api, SIGNING_REQUESTS, each, has_condition};
 use host_setup::{certs, files};
 use ipnet::IpNet;
-use jiff::Timestamp;
 use serde_json::{Value, json};
 
 use crate::config::{Host, Servers};
@@ -187,6 +186,8 @@ impl Approver<'_> {
 
 #[cfg(test)]
 mod tests {
+    use jiff::Timestamp;
+
     use pki::Leaf;
 
     use super::*;
