@@ -1,4 +1,4 @@
-//! The state machine of one probe of one container: thresholds, initial delay, and waiting for the startup probe.
+//! The state machine of one probe of one container, and its timing.
 
 use std::time::Duration;
 
@@ -77,6 +77,19 @@ impl Timing {
     }
 }
 
+/// The pauses between the extra probes of a new container, which end with its first success.
+///
+/// A pause is a fifth of the time waited so far, so a container is Ready at most that much later than it could be.
+pub fn extra_probe_pauses() -> impl Iterator<Item = Duration> {
+    const MIN_PAUSE: Duration = Duration::from_millis(200);
+    const MAX_EXTRA_PROBES: usize = 25;
+    (0..MAX_EXTRA_PROBES).scan(Duration::ZERO, |waited, _| {
+        let pause = MIN_PAUSE.max(*waited / 5);
+        *waited += pause;
+        Some(pause)
+    })
+}
+
 #[derive(Debug)]
 pub struct ProbeState {
     kind: Kind,
@@ -93,13 +106,7 @@ impl ProbeState {
         ProbeState { kind, timing, last: None, consecutive: 0, result: None, is_stopped: false }
     }
 
-    /// Returns whether to probe an instance of this age. `started` means that its startup probe, if any, has succeeded.
-    pub fn is_due(&self, started: bool, age: Duration) -> bool {
-        let is_enabled = if self.kind == Kind::Startup { !started } else { started };
-        is_enabled && !self.is_stopped && age >= self.timing.initial_delay
-    }
-
-    /// Returns whether this instance will never be probed again.
+    /// Returns whether this instance will never be probed again. `started` means that its startup probe has succeeded.
     pub fn is_finished(&self, started: bool) -> bool {
         self.is_stopped || (self.kind == Kind::Startup && started)
     }
@@ -158,16 +165,18 @@ mod tests {
     }
 
     #[test]
-    fn gates() {
-        let readiness = machine(Kind::Readiness, 1, 1);
-        assert!(!readiness.is_due(true, Duration::from_secs(4)), "initial delay");
-        assert!(readiness.is_due(true, Duration::from_secs(5)));
-        assert!(!readiness.is_due(false, Duration::from_secs(5)), "waits for the startup probe");
+    fn a_startup_probe_ends_with_its_first_result() {
         let mut startup = machine(Kind::Startup, 1, 1);
-        assert!(startup.is_due(false, Duration::from_secs(5)));
-        assert!(!startup.is_due(true, Duration::from_secs(5)) && startup.is_finished(true));
+        assert!(!startup.is_finished(false) && startup.is_finished(true));
         startup.record(Outcome::Failure);
-        assert!(!startup.is_due(false, Duration::from_secs(9)) && startup.is_finished(false));
+        assert!(startup.is_finished(false));
+    }
+
+    #[test]
+    fn extra_probes_are_few_and_early() {
+        let pauses = Vec::from_iter(extra_probe_pauses());
+        assert_eq!((pauses.len(), pauses.iter().sum::<Duration>().as_secs()), (25, 38));
+        assert!(pauses[..9].iter().sum::<Duration>().as_secs() == 2 && pauses[9] < Duration::from_millis(500));
     }
 
     #[test]

@@ -14,8 +14,9 @@ use cri::v1::ExecSyncResponse;
 use k8s_openapi::api::core::v1::{Container, Pod, Probe};
 use kubelet_common::dependencies;
 use kubelet_common::deps::{HasCri, HasEvents};
-use podsync::probe::{Kind, ProbeState, Timing};
+use podsync::probe::{Kind, ProbeState, Timing, extra_probe_pauses};
 use podsync::{Outcome, PodRuntime, State, pod as spec};
+use tokio::sync::watch;
 use tokio::task::AbortHandle;
 use tokio::time::Instant;
 
@@ -34,6 +35,7 @@ pub(crate) struct ProbeManager {
     deps: Arc<dyn ProbeDeps>,
     entry: Arc<PodEntry>,
     running: BTreeMap<(String, Kind), AbortHandle>,
+    result_changes: watch::Sender<()>,
 }
 
 impl Drop for ProbeManager {
@@ -52,7 +54,7 @@ fn probe_of(container: &Container, kind: Kind) -> Option<&Probe> {
 
 impl ProbeManager {
     pub fn new(deps: Arc<dyn ProbeDeps>, entry: Arc<PodEntry>) -> ProbeManager {
-        ProbeManager { deps, entry, running: BTreeMap::new() }
+        ProbeManager { deps, entry, running: BTreeMap::new(), result_changes: watch::Sender::new(()) }
     }
 
     /// Starts and stops probe tasks to match the running containers. A terminating pod keeps only its readiness probes.
@@ -85,6 +87,7 @@ impl ProbeManager {
                     probe: probe.clone(),
                     id: instance.id.clone(),
                     kind,
+                    result_changes: self.result_changes.clone(),
                     first_seen: Instant::now(),
                     age_when_seen: Duration::try_from(clock::now().duration_since(started_at)).unwrap_or_default(),
                 };
@@ -101,6 +104,8 @@ struct ProbeTask {
     probe: Probe,
     id: String,
     kind: Kind,
+    /// Signals that a probe of this pod has a new result.
+    result_changes: watch::Sender<()>,
     first_seen: Instant,
     /// Zero if the clock has been set back to before the container's start.
     age_when_seen: Duration,
@@ -115,22 +120,36 @@ impl ProbeTask {
     async fn run(self) {
         let timing = Timing::of(&self.probe);
         let mut state = ProbeState::new(self.kind, timing);
+        // After a kubelet restart, an older container may have been Ready before.
+        let is_new = !self.is_started() || self.age() <= timing.initial_delay + timing.period;
+        let mut pauses = (is_new && self.kind != Kind::Liveness).then(extra_probe_pauses);
         self.initial_delay(timing).await;
-        let mut ticks = tokio::time::interval(timing.period);
-        ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
-        loop {
-            ticks.tick().await;
-            let started = self.is_started();
-            if state.is_finished(started) {
-                return;
-            }
-            if state.is_due(started, self.age()) {
-                self.probe_and_record(&mut state, timing).await;
-            } else if !started && self.kind != Kind::Startup {
-                // Checks again soon, so that probing begins right after the startup probe succeeds instead of a period
-                // later.
-                ticks.reset_after(timing.period.min(Duration::from_secs(1)));
-            }
+        let mut changes = self.result_changes.subscribe();
+        while self.kind != Kind::Startup && !self.is_started() {
+            // This cannot fail, because `self` has a sender.
+            changes.changed().await.unwrap_or_default();
+        }
+        let mut due = Instant::now();
+        while !state.is_finished(self.is_started()) {
+            let pause = pauses.as_mut().and_then(Iterator::next);
+            let outcome = match pause.map(|pause| Instant::now() + pause).filter(|extra| *extra < due) {
+                Some(extra) => {
+                    tokio::time::sleep_until(extra).await;
+                    let outcome = self.extra_probe(&mut state, timing).await;
+                    // Successes that count toward a threshold are a period apart.
+                    if outcome == Some(Outcome::Success) && timing.success_threshold > 1 {
+                        due = Instant::now() + timing.period;
+                    }
+                    outcome
+                }
+                None => {
+                    tokio::time::sleep_until(due).await;
+                    let outcome = self.regular_probe(&mut state, timing).await;
+                    due = Instant::now().max(due + timing.period);
+                    outcome
+                }
+            };
+            pauses.take_if(|_| outcome == Some(Outcome::Success));
         }
     }
 
@@ -152,7 +171,13 @@ impl ProbeTask {
             || self.entry.probes.lock().get(&self.id).is_some_and(|p| p.startup == Some(Outcome::Success))
     }
 
-    async fn probe_and_record(&self, state: &mut ProbeState, timing: Timing) {
+    /// Only a success has any effect.
+    async fn extra_probe(&self, state: &mut ProbeState, timing: Timing) -> Option<Outcome> {
+        let (outcome, _) = outcome_and_event(self.kind, self.probe(timing.timeout).await);
+        outcome.filter(|outcome| *outcome == Outcome::Success).inspect(|_| self.record(state, outcome))
+    }
+
+    async fn regular_probe(&self, state: &mut ProbeState, timing: Timing) -> Option<Outcome> {
         let (timeout, age) = (timing.timeout, self.age());
         let pause_edges = self.entry.pause_edges.load(Ordering::SeqCst);
         let mut report = self.probe(timeout).await;
@@ -165,22 +190,28 @@ impl ProbeTask {
         let (outcome, event) = outcome_and_event(self.kind, report);
         let was_paused = pause_edges % 2 == 1 || self.entry.pause_edges.load(Ordering::SeqCst) != pause_edges;
         if was_paused && outcome != Some(Outcome::Success) {
-            return;
+            return None;
         }
         // Early startup probes only let a fast container become ready sooner, so their failures do not count.
         if self.kind == Kind::Startup && outcome != Some(Outcome::Success) && age < timing.first_period_after_delay() {
-            return;
+            return None;
         }
-        let result =
-            outcome.map_or("unknown", |outcome| if outcome == Outcome::Success { "successful" } else { "failed" });
-        let labels = (self.container.name.clone(), self.kind.name(), result);
-        *self.entry.probe_counts.lock().entry(labels).or_default() += 1;
         if let Some((reason, text)) = event {
             let pod = self.entry.desired().pod;
             self.deps.events().container(&pod, &self.container.name, Type::Warning, reason, &text);
         }
+        self.record(state, outcome);
+        outcome
+    }
+
+    fn record(&self, state: &mut ProbeState, outcome: Option<Outcome>) {
+        let result =
+            outcome.map_or("unknown", |outcome| if outcome == Outcome::Success { "successful" } else { "failed" });
+        let labels = (self.container.name.clone(), self.kind.name(), result);
+        *self.entry.probe_counts.lock().entry(labels).or_default() += 1;
         if let Some(result_change) = outcome.and_then(|outcome| state.record(outcome)) {
             self.entry.probes.lock().entry(self.id.clone()).or_default().set(self.kind, result_change);
+            self.result_changes.send_replace(());
             self.entry.wake();
         }
     }
