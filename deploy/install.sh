@@ -30,6 +30,10 @@ has() {
     command -v "$1" >/dev/null
 }
 
+is_same() {
+    [ -f "$2" ] && [ "$(sha256sum <"$1")" = "$(sha256sum <"$2")" ]
+}
+
 download() {
     if has curl; then
         curl --fail --silent --show-error --location --output "$2" "$1"
@@ -218,9 +222,11 @@ install_prerequisites() {
     missing="$(missing_packages)" tools="$(missing_volume_tools)"
     [ -n "$missing$tools" ] || return 0
     echo "Installing prerequisites:$missing$tools"
+    before="$missing/$tools"
     ! has apt-get || apt-get -q update </dev/null 9<&- || true
     for list in "$missing" "$tools"; do [ -z "$list" ] || install_packages "$list"; done
     missing="$(missing_packages)" tools="$(missing_volume_tools)"
+    [ "$missing/$tools" = "$before" ] || changed=1
     for package in $missing $tools; do has apt-get || advise "$package"; done
     [ -z "$missing" ] || die "missing prerequisites:$missing. Install these packages, then run this command again"
     [ -z "$tools" ] || echo "warning: this node's volumes cannot be backed up until you install:$tools" >&2
@@ -242,6 +248,7 @@ start_containerd() {
 write_marked() {
     mkdir -p "${2%/*}"
     { echo "$marker" && sed "s|/usr/lib/coxswain|$dir|; s|/usr/share/doc/coxswain|$dir/docs|" "$1"; } >"$2.new"
+    is_same "$2.new" "$2" || changed=1
     mv -f "$2.new" "$2"
 }
 
@@ -251,7 +258,7 @@ install_units() {
     # Only the optional CIS configuration needs this path, and /usr may be read-only.
     [ -e "$share" ] || ln -sfn "$dir/share" "$share" 2>/dev/null || true
     systemctl daemon-reload
-    systemctl try-restart --no-block kube-dashboard.service
+    [ -z "$changed" ] || systemctl try-restart --no-block kube-dashboard.service
 }
 
 copy_images() {
@@ -259,9 +266,11 @@ copy_images() {
     mkdir -p "$target" && chmod 700 "$target"
     for archive in "$images"/*.tar "$images"/*.tgz "$images"/*.tar.gz "$images"/*.tar.xz "$images"/*.tar.zst; do
         case "${archive##*/}" in '*'.* | coxswain-*-linux-*.tar.?z) continue ;; esac
+        copied=1
+        ! is_same "$archive" "$target/${archive##*/}" || continue
         cp "$archive" "$target/.new" || die "failed to copy $archive: check that $target has free space"
         mv -f "$target/.new" "$target/${archive##*/}"
-        copied=1
+        changed=1
     done
     [ -n "$copied" ] || die "$images has no image archives: write one with 'docker save -o NAME.tar IMAGE'"
 }
@@ -302,7 +311,9 @@ install_files() {
     trap 'die "the installation was interrupted: run this command again"' HUP INT TERM
     mkdir -m 700 "$work"
     stage
-    upgrade=''
+    upgrade='' changed=''
+    { is_linked coxswain && is_same "$work/new/SHA256SUMS" "$dir/SHA256SUMS" &&
+        (cd "$dir" && sha256sum -c SHA256SUMS >/dev/null 2>&1); } || changed=1
     if [ $# -gt 0 ] && needs_upgrade; then upgrade=1; fi
     if [ -n "$node" ]; then
         install_prerequisites
@@ -313,7 +324,11 @@ install_files() {
     for program in coxswain ${node:+kubeadm}; do ln -sfn "$dir/$program" "$prefix/bin/$program"; done
     link_plugin
     [ -z "$node" ] || install_units
-    echo "Installed $(echo "$version" | head -n 1) as $link. The manual is in $dir/docs."
+    if [ -n "$changed" ]; then
+        echo "Installed $(echo "$version" | head -n 1) as $link. The manual is in $dir/docs."
+    else
+        echo "$(echo "$version" | head -n 1) is already installed as $link."
+    fi
     if [ -n "$upgrade" ]; then
         echo "This host is already a node, so it is upgraded. The arguments of $1 are ignored."
         "$dir/kubeadm" upgrade apply 9<&- || die "kubeadm upgrade failed: fix the cause above, then run this command" \
@@ -330,6 +345,7 @@ remove_units() {
     systemctl --quiet disable --now kube-dashboard.service || true
     grep -slxF "$marker" "$units"/kube* "$modules" | xargs -r rm
     [ "$(readlink "$share")" != "$dir/share" ] || rm "$share"
+    rm -f /etc/systemd/logind.conf.d/99-kubelet.conf
     systemctl daemon-reload
     rm "$prefix/bin/kubeadm"
 }

@@ -201,6 +201,22 @@ fn init(host: &dyn Host, key: &Key) -> anyhow::Result<()> {
     Ok(())
 }
 
+/// Opts a restored host in again if it had opted in and still has the signing key. Fails if the user has to do that.
+pub fn resume_after_restore(host: &dyn Host) -> anyhow::Result<()> {
+    let api = host.connect(None)?;
+    let members = Vec::from_iter(cluster::nodes(host, &api)?.into_iter().filter(|node| node.report.is_some()));
+    if members.is_empty() || TrustConfig::read().is_ok() {
+        return Ok(());
+    }
+    let key = Key { key: SIGNING_KEY_PATH.into() };
+    ensure!(
+        key.key.exists() && members.iter().any(|node| node.name == host.node_name()),
+        "the cluster uses `kubeadm fleet`, but this host has not opted in: put your copy of the signing key in \
+         {SIGNING_KEY_PATH}, and run `kubeadm fleet init`"
+    );
+    enable(&key.read()?.trust_anchor(&cluster::cluster_id(&api)?)?)
+}
+
 /// Pins a key on this host and starts its agent.
 pub fn enable(pin: &TrustAnchor) -> anyhow::Result<()> {
     let package_dir = std::env::current_exe()?.parent().context("cannot find kubeadm's directory")?.to_owned();

@@ -25,7 +25,7 @@ mod status;
 mod step;
 mod transfer;
 
-pub use cli::{Fleet, SIGNING_KEY_PATH, enable, join_flag};
+pub use cli::{Fleet, SIGNING_KEY_PATH, enable, join_flag, resume_after_restore};
 pub use host::Host;
 pub use local::UNITS;
 pub use order::TrustAnchor;

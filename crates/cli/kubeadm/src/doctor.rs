@@ -512,7 +512,7 @@ fn check_release(host: &Host) -> anyhow::Result<String> {
     }
 }
 
-fn check_units_enabled(host: &Host) -> anyhow::Result<String> {
+pub fn check_units_enabled(host: &Host) -> anyhow::Result<String> {
     let off = daemons::of(host).filter(|daemon| system::systemctl("is-enabled", &[daemon.name]).is_err());
     fail_on_any(off.map(|daemon| format!("{} is not enabled at boot", daemon.name)), "all units are enabled")
 }

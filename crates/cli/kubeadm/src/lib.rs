@@ -39,6 +39,7 @@ mod revocation;
 mod rollback;
 mod runtime;
 mod sa_rotation;
+mod setup_record;
 mod shared_keys;
 mod step;
 mod store_recovery;
@@ -46,6 +47,7 @@ mod subnets;
 mod token;
 mod upgrade;
 mod user_files;
+mod users;
 mod virtual_ip;
 mod volumes;
 

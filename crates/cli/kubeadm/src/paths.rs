@@ -31,6 +31,10 @@ pub const RELEASES: &str = "/opt/coxswain";
 pub const SYSTEMD_RESOLV_CONF: &str = "/run/systemd/resolve/resolv.conf";
 /// Which of the node's addresses the user specified. The `reset` of every release removes it with the releases.
 pub const ADDRESSES: &str = "/opt/coxswain/addresses.json";
+/// The digest of the `init` or `join` command that last finished.
+pub const SETUP_COMMAND: &str = "/opt/coxswain/setup-command";
+/// The kubelet writes this file to lengthen a shutdown.
+pub const LOGIND_DROP_IN: &str = "/etc/systemd/logind.conf.d/99-kubelet.conf";
 /// Links to releases.
 pub const CURRENT: &str = "/opt/coxswain/current";
 pub const PREVIOUS: &str = "/opt/coxswain/previous";

@@ -274,7 +274,8 @@ impl Plan {
         let leave = (host.is_control_plane && !is_last).then(|| Step::RemoveNode(host.name().to_owned()));
         // Backups are kept, because a restore begins with a reset.
         let [data @ .., releases] = crate::cleanup::DELETED_DIRS;
-        let remove = [Step::Remove(data.into()), Step::RemoveConfiguration, Step::Remove(vec![releases])];
+        let remove =
+            [Step::Remove(data.into()), Step::RemoveConfiguration, Step::Remove(vec![paths::LOGIND_DROP_IN, releases])];
         Self::default()
             .then("preflight", [])
             .then("stop", [Step::Disable(fleet::UNITS.into()).best_effort()])

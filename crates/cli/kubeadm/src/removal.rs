@@ -61,10 +61,14 @@ pub fn remove(host: &Host, name: &str) -> anyhow::Result<()> {
     if was_server {
         remaining.replace_server(host, name)?;
     }
+    let has_left = !retry(TIMEOUT, || revocation::cutoffs(&remaining.api))?[name].is_null();
     retry(TIMEOUT, || revocation::begin_revocation(&remaining.api, name))?;
     let was_node = remaining.api.delete(&format!("/api/v1/nodes/{name}"))?;
     revocation::finish_revocation(&remaining.api, host, name)?;
-    ensure!(was_member || was_server || was_node, "node {name} not found; any certificates for that name are revoked");
+    ensure!(
+        was_member || was_server || was_node || has_left,
+        "node {name} not found; any certificates for that name are revoked"
+    );
     if was_member || was_server {
         eprintln!(
             "warning: {name} holds the cluster's keys, so it keeps administrator access until its disk is erased"
@@ -116,6 +120,9 @@ pub fn leave(host: &Host) -> anyhow::Result<()> {
     if let Some(other) = other_host_with_name(host, server, &node) {
         eprintln!("warning: node {name} now belongs to the host at {other} and was not removed from the cluster");
         return Ok(());
+    }
+    if let Err(error) = revocation::record_departure(&remaining.api, name) {
+        eprintln!("warning: `kubeadm remove-node {name}` will not find this node: {error:#}");
     }
     remaining.api.delete(&path).map(drop)
 }

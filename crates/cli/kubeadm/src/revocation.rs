@@ -1,4 +1,4 @@
-//! Revokes the client certificates of a removed host. The API server enforces this; see `docs/design/security.md`.
+//! Revokes the client certificates of a removed host or a user. The API server enforces this; see `docs/design/security.md`.
 
 use std::time::Duration;
 
@@ -64,13 +64,42 @@ fn remaining_daemon_keys(nodes: &[Value], removed: &str, now: Timestamp) -> anyh
     Ok(kept.join("\n"))
 }
 
-/// Locks the node out, so that it gets no certificate newer than the cutoff that [`finish_revocation`] chooses.
-pub fn begin_revocation(api: &Api, name: &str) -> anyhow::Result<()> {
+/// Returns the cutoffs by their keys.
+pub fn cutoffs(api: &Api) -> anyhow::Result<Value> {
+    Ok(api.find(&format!("{CONFIG_MAPS}/{CONFIG_MAP}"))?.unwrap_or_default()["data"].take())
+}
+
+fn set_cutoff(api: &Api, key: &str, cutoff: Timestamp) -> anyhow::Result<()> {
     let path = format!("{CONFIG_MAPS}/{CONFIG_MAP}");
     if api.find(&path)?.is_none() {
         api.post(CONFIG_MAPS, &json!({"metadata": {"name": CONFIG_MAP}}))?;
     }
-    api.merge(&path, &json!({"data": {name: Timestamp::now() + NAME_BLOCK_DURATION}}))?;
+    api.merge(&path, &json!({"data": {key: cutoff}})).map(drop)
+}
+
+/// Records a node that has left, so that `remove-node` knows its name. The cutoff revokes nothing.
+pub fn record_departure(api: &Api, name: &str) -> anyhow::Result<()> {
+    if cutoffs(api)?[name].is_null() { set_cutoff(api, name, Timestamp::UNIX_EPOCH) } else { Ok(()) }
+}
+
+/// Revokes all certificates that were issued under this key, and returns once new ones are accepted.
+pub fn revoke_until_now(api: &Api, host: &Host, key: &str) -> anyhow::Result<()> {
+    with_cutoff(api, host, |cutoff| set_cutoff(api, key, cutoff))
+}
+
+/// Calls `write` with a time that is later than that of any signer, and waits until all of them have passed it.
+fn with_cutoff(api: &Api, host: &Host, write: impl Fn(Timestamp) -> anyhow::Result<()>) -> anyhow::Result<()> {
+    let (behind, ahead) = retry(TIMEOUT, || clock_offsets(api, host))?;
+    let cutoff = Timestamp::now() + ahead + CLOCK_MARGIN;
+    retry(TIMEOUT, || write(cutoff))?;
+    let wait = (cutoff + CLOCK_MARGIN).duration_since(Timestamp::now() + behind);
+    std::thread::sleep(Duration::try_from(wait).unwrap_or_default().min(TIMEOUT));
+    Ok(())
+}
+
+/// Locks the node out, so that it gets no certificate newer than the cutoff that [`finish_revocation`] chooses.
+pub fn begin_revocation(api: &Api, name: &str) -> anyhow::Result<()> {
+    set_cutoff(api, name, Timestamp::now() + NAME_BLOCK_DURATION)?;
     let users = [format!("system:node:{name}"), format!("coxswain:expired-node:{name}")];
     for request in api.list(SIGNING_REQUESTS)? {
         if users.iter().any(|user| request["spec"]["username"] == *user) {
@@ -82,11 +111,7 @@ pub fn begin_revocation(api: &Api, name: &str) -> anyhow::Result<()> {
 
 /// Writes the final cutoff after the Node is deleted, and returns once newly issued certificates are accepted.
 pub fn finish_revocation(api: &Api, host: &Host, name: &str) -> anyhow::Result<()> {
-    let (behind, ahead) = retry(TIMEOUT, || clock_offsets(api, host))?;
-    let cutoff = Timestamp::now() + ahead + CLOCK_MARGIN;
-    retry(TIMEOUT, || write_revocation_time(api, name, cutoff))?;
-    let wait = (cutoff + CLOCK_MARGIN).duration_since(Timestamp::now() + behind);
-    std::thread::sleep(Duration::try_from(wait).unwrap_or_default().min(TIMEOUT));
+    with_cutoff(api, host, |cutoff| write_revocation_time(api, name, cutoff))?;
     retry(TIMEOUT, || wake_kube_certs(api))
 }
 

@@ -1,4 +1,5 @@
-//! Rejects the client certificates of hosts that `kubeadm remove-node` has removed. See `docs/design/security.md`.
+//! Rejects the client certificates that `kubeadm remove-node` or `kubeadm users revoke` has revoked. See
+//! `docs/design/security.md`.
 
 use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
@@ -14,12 +15,16 @@ const CONFIG_MAP: &str = "kube-system/coxswain-revoked-nodes";
 const DAEMONS_CUTOFF_KEY: &str = "_daemons";
 /// The key that lists the public key hashes to which that cutoff does not apply.
 const EXEMPT_HASHES_KEY: &str = "_keptDaemonKeys";
+/// The key of a user's cutoff is this and the name in hexadecimal.
+const USER_PREFIX: &str = "_user.";
+/// These stay usable even if the ConfigMap is unreadable, so that it can be repaired.
+const ADMINISTRATORS: [&str; 2] = ["kubernetes-admin", "kubernetes-super-admin"];
 const KEY_HASH_LENGTH: usize = 32;
 const MAX_BACKDATE: SignedDuration = SignedDuration::from_mins(5);
 
-/// A client certificate that the removal of a node can revoke.
+/// The client certificate of a host or a user.
 #[derive(Clone, Debug)]
-pub struct HostCertificate {
+pub struct RevocableCertificate {
     /// The key of its cutoff in the ConfigMap.
     owner: String,
     issued: Timestamp,
@@ -27,17 +32,26 @@ pub struct HostCertificate {
     key_hash: Option<String>,
 }
 
-impl HostCertificate {
-    /// Returns `None` for the certificates of all other users.
+impl RevocableCertificate {
+    /// Returns `None` for the certificates of the control plane and its administrators.
     pub fn new(user: &str, der: &[u8]) -> Option<Self> {
         let is_daemon = matches!(user, "system:kube-proxy" | "system:kube-podnet");
-        let owner = if is_daemon { DAEMONS_CUTOFF_KEY } else { user.strip_prefix("system:node:")? };
+        let owner = match user.strip_prefix("system:node:") {
+            Some(node) => node.to_owned(),
+            None if is_daemon => DAEMONS_CUTOFF_KEY.to_owned(),
+            None if user.starts_with("system:") || ADMINISTRATORS.contains(&user) => return None,
+            None => format!("{USER_PREFIX}{}", hex::encode(user)),
+        };
         let facts = pki::inspect::facts_of(der).ok();
         Some(Self {
-            owner: owner.to_owned(),
+            owner,
             issued: facts.as_ref().and_then(issued_at).unwrap_or(Timestamp::MIN),
             key_hash: facts.filter(|_| is_daemon).map(|facts| facts.pin[..KEY_HASH_LENGTH].to_owned()),
         })
+    }
+
+    pub fn is_of_host(&self) -> bool {
+        !self.owner.starts_with(USER_PREFIX)
     }
 }
 
@@ -72,7 +86,7 @@ impl RevocationList {
         list
     }
 
-    fn revokes(&self, certificate: &HostCertificate) -> bool {
+    fn revokes(&self, certificate: &RevocableCertificate) -> bool {
         // A certificate that was signed with the clock ahead may be older than the cutoff.
         let is_postdated = || certificate.issued > Timestamp::now() + 2 * MAX_BACKDATE;
         self.cutoffs.get(&certificate.owner).is_some_and(|cutoff| certificate.issued < *cutoff || is_postdated())
@@ -92,7 +106,7 @@ impl Revocations {
     }
 
     /// Fails with 401 if the certificate is revoked, and with 500 if the ConfigMap cannot be decrypted.
-    pub fn check(&self, certificate: &HostCertificate) -> Result<(), ApiError> {
+    pub fn check(&self, certificate: &RevocableCertificate) -> Result<(), ApiError> {
         let revision = self.config_maps.find(CONFIG_MAP)?.map(|entry| entry.revision);
         if revision != self.revision() {
             self.reload();
@@ -105,7 +119,7 @@ impl Revocations {
     }
 
     /// Completes when the certificate changes from valid to revoked.
-    pub async fn until_revoked(self: Arc<Self>, certificate: HostCertificate) {
+    pub async fn until_revoked(self: Arc<Self>, certificate: RevocableCertificate) {
         let mut list = self.list.subscribe();
         for is_revoked in [false, true] {
             // This cannot fail, because `self` holds the sender.

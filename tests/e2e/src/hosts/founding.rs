@@ -46,7 +46,8 @@ pub fn two_hosts_become_a_cluster(h: &Hosts) -> anyhow::Result<()> {
         &["set up with a different configuration"],
     )?;
     // The second time as on a host without ca-certificates.
-    h.sh("node-1", &format!("{join} && SSL_CERT_FILE=/dev/null SSL_CERT_DIR=/nowhere {join}"))?;
+    h.sh("node-1", &format!("{join} && SSL_CERT_FILE=/dev/null SSL_CERT_DIR=/nowhere {join} --node-name node-1"))?;
+    contains(&h.sh("cp-1", INIT)?, &["kubeadm changed nothing"])?;
     h.sh("node-1", "test ! -e /etc/kubernetes/pki/ca.key -a ! -e /etc/kubernetes/admin.conf")?;
     let running = h.sh("node-1", "/proc/$(systemctl show -P MainPID kubelet)/exe --version | cut -d + -f 2")?;
     contains(&h.sh("cp-1", "kubectl get node node-1")?, &["v1.37.0+coxswain.", running.trim()])?;

@@ -80,6 +80,7 @@ pub const ALL: &[Case] = cases![
     living::the_authority_is_replaced_under_load,
     living::a_backup_brings_the_cluster_back,
     orphans::two_hosts_remove_an_orphan_only_with_proof,
+    removal::two_hosts_revoke_a_user,
     removal::two_hosts_revoke_a_removed_worker,
     production::two_hosts_enable_monitoring_behind_a_webhook,
     production::two_hosts_are_restored_behind_a_webhook,

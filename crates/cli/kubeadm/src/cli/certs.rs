@@ -14,7 +14,7 @@ use crate::ca_rotation::{self, Stage};
 use crate::certs_daemon::{self, renew};
 use crate::cluster_state::ClusterState;
 use crate::config::{ConfigCommand, Host, Servers};
-use crate::{paths, sa_rotation, shared_keys};
+use crate::{paths, sa_rotation, shared_keys, users};
 
 #[derive(Debug, Subcommand)]
 pub enum Certs {
@@ -195,7 +195,7 @@ fn print_expirations(dirs: &Dirs, output: &Output, now: Timestamp) -> anyhow::Re
 
 #[derive(Debug, Subcommand)]
 pub enum Kubeconfig {
-    /// Print a kubeconfig for an additional user; its client certificate cannot be revoked and is not renewed
+    /// Print a kubeconfig for an additional user; its client certificate is not renewed
     User {
         /// User name, used as the common name (CN) of the client certificate
         #[arg(long)]
@@ -216,18 +216,10 @@ impl Kubeconfig {
     pub fn run(self) -> anyhow::Result<()> {
         let (Self::User { client_name, org, config, validity_period }, mut host) = (self, Host::control_plane()?);
         anyhow::ensure!(!client_name.is_empty(), "--client-name must not be empty");
-        anyhow::ensure!(validity_period.is_positive(), "--validity-period must be greater than 0");
-        let (own, now) = (host.local.clone(), Timestamp::now());
+        let own = host.local.clone();
         host.load_config_file(config.as_deref(), ConfigCommand::Init)?;
         host.local = own;
-        let pair = certs::load_ca(paths::PKI.as_ref(), Ca::Cluster, now)?
-            .with_key_algorithm(host.key_algorithm())
-            .issue_user(&client_name, &org, validity_period, now)?;
-        let server = format!("https://{}", host.public_endpoint());
-        print!(
-            "{}",
-            pki::kubeconfig::render(&host.cluster.cluster_name, &server, &files::text(paths::CA)?, &client_name, &pair)
-        );
+        print!("{}", users::kubeconfig(&host, &client_name, &org, validity_period)?);
         Ok(())
     }
 }

@@ -14,6 +14,7 @@ use crate::config::{self, ConfigCommand, Host, RunOptions};
 use crate::plan::Plan;
 use crate::registries::settings::Settings;
 use crate::release::Release;
+use crate::setup_record::{self, SetupCommand};
 use crate::step::Step;
 use crate::subnets::Subnets;
 use crate::token::{Token, ValidatedToken};
@@ -166,6 +167,13 @@ fn existing_versions(host: &Host) -> Option<Versions> {
 impl Init {
     pub fn run(mut self) -> anyhow::Result<()> {
         let (version, phase) = (self.source.check()?, parse_phase(&self.words)?);
+        let command =
+            SetupCommand::with_files(self.cluster.config.as_deref().into_iter().chain(self.registries.as_deref()));
+        if let (Ok(Some(true)), Ok(Some(installed))) = (command.is_recorded(), Host::installed())
+            && setup_record::keep_running(&installed)?
+        {
+            return Ok(());
+        }
         // kube-proxy is a systemd unit, so the rest of its phase is part of `addon`.
         let phase = phase.map(|name| if name == "addon/kube-proxy" { "addon".to_owned() } else { name });
         let (mut host, run) = self.read_config(phase.is_some())?;
@@ -202,6 +210,9 @@ impl Init {
             &run,
             &host,
         )?;
+        if !run.dry_run && phase.is_none() && Host::installed()?.is_some() {
+            command.record()?;
+        }
         // A token that this run has only generated does not exist in the cluster.
         let is_given = self.token.is_some() || run.bootstrap_tokens.first().is_some_and(|first| first.token.is_some());
         self.skip_token_print |= !is_given && phase.as_deref() == Some("show-join-command");
@@ -347,6 +358,7 @@ impl Restore {
         if !run.dry_run {
             println!("\nThe cluster was restored.\nOn each worker that does not reconnect by itself, run:\n");
             println!("  kubeadm recover worker {}", host.address());
+            fleet::resume_after_restore(&host).unwrap_or_else(|error| eprintln!("warning: {error:#}"));
         }
         Ok(())
     }

@@ -13,8 +13,11 @@ use super::{NodeArgs, PhaseArgs, parse_phase, run_phases};
 use crate::cluster_state::{self, ClusterState};
 use crate::config::{self, ConfigCommand, Host, JoinConfiguration};
 use crate::release::Release;
+use crate::setup_record::{self, SetupCommand};
 use crate::token::{CERTS_SECRET, Token};
 use crate::{paths, shared_keys};
+
+const CONTROL_PLANE_LABEL: &str = "node-role.kubernetes.io/control-plane";
 
 #[derive(Debug, Args)]
 pub struct Join {
@@ -70,6 +73,14 @@ impl Join {
         }
         ensure!(self.control_plane || self.certificate_key.is_none(), "--certificate-key requires --control-plane");
         host.is_control_plane = self.control_plane;
+        let (command, is_whole) = (SetupCommand::with_files(self.config.as_deref()), !run.dry_run && phase.is_none());
+        if let (true, Ok(Some(installed))) = (is_whole, Host::installed()) {
+            let recorded = command.is_recorded()?;
+            if recorded.unwrap_or_else(|| self.has_joined(&installed)) && setup_record::keep_running(&installed)? {
+                self.fleet_pin.iter().filter(|_| recorded.is_none()).try_for_each(fleet::enable)?;
+                return command.record();
+            }
+        }
         let token = self.discover(run.timeouts.discovery.unsigned_abs())?;
         let endpoint =
             format!("{}:{}", token.server.host().unwrap_or_default(), token.server.port_u16().unwrap_or(443));
@@ -86,11 +97,23 @@ impl Join {
             false => plan.join(&host, release, shared, token),
         };
         run_phases(plan, phase.as_deref(), &run, &host)?;
-        if !run.dry_run && phase.is_none() {
+        if is_whole {
             println!("\nThis node has joined the cluster.");
             self.fleet_pin.iter().try_for_each(fleet::enable)?;
+            Host::installed()?.map_or(Ok(()), |_| command.record())?;
         }
         Ok(())
+    }
+
+    /// Whether a host without a record has finished joining the cluster that this command pins, in the same role.
+    fn has_joined(&self, installed: &Host) -> bool {
+        let pins = cluster_state::pins(&files::text(paths::CA).unwrap_or_default());
+        let node = installed.api().and_then(|api| api.get(&format!("/api/v1/nodes/{}", installed.name())));
+        let is_marked = |node: &serde_json::Value| api::meta::label(node, CONTROL_PLANE_LABEL).is_some();
+        self.discovery_token_ca_cert_hash.iter().any(|pin| pins.contains(pin))
+            && self.local.node_name.as_ref().is_none_or(|name| name.eq_ignore_ascii_case(installed.name()))
+            && installed.is_control_plane == self.control_plane
+            && node.is_ok_and(|node| !self.control_plane || is_marked(&node))
     }
 
     /// Verifies the cluster, and returns the bootstrap kubeconfig that this host uses until it has certificates.

@@ -12,6 +12,7 @@ mod recover;
 mod reset;
 mod token;
 mod upgrade;
+mod users;
 
 use std::net::IpAddr;
 use std::path::PathBuf;
@@ -68,6 +69,9 @@ enum Command {
     /// Generate kubeconfig files
     #[command(subcommand)]
     Kubeconfig(certs::Kubeconfig),
+    /// Add, list and revoke users with client certificates
+    #[command(subcommand)]
+    Users(users::Users),
     /// Upgrade this node to the installed package, or apply a new configuration
     #[command(subcommand)]
     Upgrade(upgrade::Upgrade),
@@ -368,6 +372,7 @@ pub fn run(cli: Cli) -> anyhow::Result<()> {
         Command::Token(args) => args.run(),
         Command::Certs(args) => args.run(),
         Command::Kubeconfig(args) => args.run(),
+        Command::Users(args) => args.run(),
         Command::Upgrade(args) => args.run(),
         Command::Fleet(args) => args.run(std::sync::Arc::new(Host::current()?)),
         Command::Registries(args) => args.run(),

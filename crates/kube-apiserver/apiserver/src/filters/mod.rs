@@ -34,7 +34,7 @@ use http_body_util::BodyExt as _;
 use hyper::body::Incoming;
 use traces::Span;
 
-use crate::revocation::HostCertificate;
+use crate::revocation::RevocableCertificate;
 use crate::server_metrics::requests::RequestLabels;
 use crate::state::Api;
 use crate::{preauth, request_tracing, routes};
@@ -58,12 +58,12 @@ pub struct Chain {
 #[derive(Clone, Copy)]
 pub(crate) struct ClientCertificate<'a> {
     pub certified: CertIdentity<'a>,
-    pub host: Option<&'a HostCertificate>,
+    pub revocable: Option<&'a RevocableCertificate>,
 }
 
 impl ClientCertificate<'_> {
     fn check_revocation(self, api: &Api) -> Result<(), ApiError> {
-        self.host.map_or(Ok(()), |host| api.revocations.check(host))
+        self.revocable.map_or(Ok(()), |certificate| api.revocations.check(certificate))
     }
 }
 
@@ -378,7 +378,7 @@ impl Chain {
         Ok(())
     }
 
-    /// Waits for recent revocations to reach the caches, then checks a ServiceAccount token or host certificate again.
+    /// Waits for recent revocations to reach the caches, then checks a ServiceAccount token or client certificate again.
     async fn catch_up(&self, request: &mut Request, certificate: ClientCertificate<'_>) -> Result<(), ApiError> {
         let api = &self.api;
         if cache_freshness::catch_up(api, request).await? && request.user.in_group("system:serviceaccounts") {

@@ -44,7 +44,7 @@ use self::signal::Signal;
 use self::streams::StreamExecutor;
 use crate::filters::{Chain, ClientCertificate};
 use crate::preauth::{self, PreAuth, Socket};
-use crate::revocation::HostCertificate;
+use crate::revocation::RevocableCertificate;
 
 const SIGNING_REQUESTS: &str = "/apis/certificates.k8s.io/v1/certificatesigningrequests";
 const SHUTTING_DOWN: &str = "The apiserver is shutting down, please try again later.\n";
@@ -179,7 +179,7 @@ async fn handshake(
 struct Peer {
     presented: PeerCertificates,
     user: Option<User>,
-    host: Option<HostCertificate>,
+    revocable: Option<RevocableCertificate>,
     /// The client's certificate again, for verification as that of a front proxy.
     as_proxy: Option<PeerCertificates>,
 }
@@ -189,9 +189,11 @@ impl Peer {
         let presented = PeerCertificates::new(chain.clients.clone(), certificates);
         let as_proxy = chain.front_proxies.as_ref().and_then(|proxies| proxies.proxy_certificate(certificates));
         let user = presented.certificate().and_then(x509::user);
-        let host =
-            user.as_ref().zip(presented.certificate()).and_then(|(user, der)| HostCertificate::new(&user.name, der));
-        Self { user, host, presented, as_proxy }
+        let revocable = user
+            .as_ref()
+            .zip(presented.certificate())
+            .and_then(|(user, der)| RevocableCertificate::new(&user.name, der));
+        Self { user, revocable, presented, as_proxy }
     }
 
     async fn expired_node(&self, chain: &Chain, path: &str) -> Option<User> {
@@ -252,7 +254,7 @@ async fn connection(
         return None;
     }
     let peer = Arc::new(Peer::new(&chain, stream.get_ref().1.peer_certificates()));
-    let revoked = peer.host.clone().map(|host| Signal::new(chain.api.revocations.clone().until_revoked(host)));
+    let revoked = peer.revocable.clone().map(|it| Signal::new(chain.api.revocations.clone().until_revoked(it)));
     let streams = StreamExecutor::new(chain.preauth.main_runtime.clone());
     let mut builder = Builder::new(streams.clone());
     let client = caller.clone();
@@ -285,15 +287,16 @@ async fn connection(
             if let (CertIdentity::User(_), Some(left)) = (certified, peer.presented.seconds_left()) {
                 chain.api.metrics.access.record_certificate_expiry(left);
             }
-            let host = peer.host.as_ref().filter(|_| matches!(certified, CertIdentity::User(_)));
+            let revocable = peer.revocable.as_ref().filter(|_| matches!(certified, CertIdentity::User(_)));
+            let is_host = revocable.is_some_and(RevocableCertificate::is_of_host);
             let received = Instant::now();
             // Only verified certificates wait here, so unauthenticated clients cannot lengthen the queues.
-            if host.is_some() && pacing::applies_to(request.method(), request.uri()) {
+            if is_host && pacing::applies_to(request.method(), request.uri()) {
                 queues.reads.wait(&chain.api.caches).await;
-            } else if host.is_some() && heartbeats::is_renewal(request.method(), request.uri()) {
+            } else if is_host && heartbeats::is_renewal(request.method(), request.uri()) {
                 queues.heartbeats.wait().await;
             }
-            let certificate = ClientCertificate { certified, host };
+            let certificate = ClientCertificate { certified, revocable };
             let mut response = Box::pin(chain.serve(request, caller.clone(), certificate, received)).await;
             browser_headers.add(response.headers_mut(), origin);
             // Permitted anonymous requests are not throttled.

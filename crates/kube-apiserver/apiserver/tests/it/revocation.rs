@@ -1,4 +1,4 @@
-//! The certificates of removed hosts.
+//! The certificates of removed hosts and revoked users.
 
 use std::time::Duration;
 
@@ -28,7 +28,7 @@ async fn certificates_issued_before_a_removal_lose_requests_and_watches() {
     let (socket, _) = tokio_tungstenite::client_async(url, connect_with(&h, &old, &[]).await).await.expect("open");
 
     let pin = pki::inspect::facts(&kept.cert_pem).expect("a certificate").pin;
-    let data = json!({"a": cutoff, "typo": "yesterday", "_daemons": cutoff, "_keptDaemonKeys": &pin[..32]});
+    let data = json!({"a": cutoff, "typo": "yesterday", "_daemons": cutoff, "_user.616e6e": cutoff, "_keptDaemonKeys": &pin[..32]});
     assert_eq!(h.admin().post(CONFIG_MAPS, &config_map("coxswain-revoked-nodes", data)).await.0, 201);
     let ended = futures::future::join(watch.into_body().collect_bytes(), socket.count());
     assert!(tokio::time::timeout(Duration::from_secs(60), ended).await.is_ok(), "a watch is still open");
@@ -43,6 +43,8 @@ async fn certificates_issued_before_a_removal_lose_requests_and_watches() {
         ("system:kube-proxy", -2, 401),
         ("system:kube-proxy", 2, 200),
         ("a", -2, 200),
+        ("ann", -2, 401),
+        ("ann", 2, 200),
     ] {
         // Short-lived certificates are backdated less.
         for minutes in [10, 600] {
