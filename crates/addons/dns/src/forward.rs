@@ -61,7 +61,7 @@ pub(crate) enum Error {
 }
 
 pub struct Forwarder {
-    servers: Mutex<Vec<SocketAddr>>,
+    pub(crate) servers: Mutex<Vec<SocketAddr>>,
     /// Domains that have servers of their own.
     stubs: Vec<(Name, SocketAddr)>,
     slots: Semaphore,

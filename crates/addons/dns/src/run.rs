@@ -212,3 +212,28 @@ fn watch_namespaces(client: &kube::Client, cluster: &Arc<Cluster>, token: &Cance
         })
         .start(token.clone())
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn a_resolv_conf_that_was_empty_at_boot_is_followed() -> anyhow::Result<()> {
+        let (dir, forwarder) = (tempfile::tempdir()?, Arc::new(Forwarder::new(Vec::new(), Vec::new())));
+        let (path, new) = (dir.path().join("resolv.conf"), dir.path().join("new"));
+        std::fs::write(&path, "")?;
+        follow_resolv_conf(path.clone(), Vec::new(), &forwarder, None);
+        for server in ["192.0.2.1", "192.0.2.2"] {
+            std::fs::write(&new, format!("nameserver {server}\n"))?;
+            std::fs::rename(&new, &path)?;
+            let expected = SocketAddr::new(server.parse()?, 53);
+            let applied = async {
+                while *forwarder.servers.lock() != [expected] {
+                    tokio::time::sleep(Duration::from_millis(10)).await;
+                }
+            };
+            tokio::time::timeout(Duration::from_secs(60), applied).await.context(server)?;
+        }
+        Ok(())
+    }
+}

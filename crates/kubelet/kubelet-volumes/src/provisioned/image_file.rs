@@ -193,6 +193,18 @@ mod tests {
     }
 
     #[test]
+    fn as_root_a_file_on_xfs_grows_although_its_whole_size_is_not_free() {
+        let scratch = Scratch::new();
+        let (backing, disk) = (scratch.dir("backing").join("disk"), scratch.dir("disk"));
+        File::create(&backing).and_then(|file| file.set_len(320 * MIB)).expect("writable");
+        run(Command::new("mkfs.xfs").arg("-q").arg(&backing), 0).expect("formatted");
+        run(Command::new("mount").arg("-oloop").args([&backing, &disk]), 0).expect("the test runs as root");
+        let path = disk.join("image");
+        let file = File::create(&path).expect("writable");
+        assert_eq!([160 * MIB, 176 * MIB].map(|bytes| preallocate(&file, &path, bytes)), [Ok(()), Ok(())]);
+    }
+
+    #[test]
     fn as_root_a_volume_fills_up_safely_on_a_full_host_disk() {
         let (_scratch, limits, image) = host();
         let mounted = MountedImage::new(&limits.root, &image).expect("mounted");
