@@ -1,4 +1,4 @@
-//! Verifies certificate chains with the same results as Go, except that a trusted CA may be dated in the future.
+//! Verifies certificate chains with the same results as Go, except that a server's trusted CA may be dated in the future.
 //!
 //! webpki verifies most chains. This module handles those that webpki rejects: X.509 v1 certificates, which OpenSSL
 //! creates when given no extensions; leaf certificates with `CA:TRUE`, which `openssl req -x509` creates; certificates
@@ -33,7 +33,7 @@ pub enum Purpose {
 }
 
 /// The trusted certificates of a CA file. Each is trusted as a leaf. Only those that may sign certificates and
-/// have not expired act as trust anchors.
+/// are currently valid act as trust anchors.
 #[derive(Debug)]
 pub struct CaBundle(Vec<CertificateDer<'static>>);
 
@@ -67,7 +67,8 @@ impl CaBundle {
         }
         let read = |c| Certificate::read(c).ok().filter(Certificate::may_sign);
         // A worker whose CA was created with the clock ahead must still be able to fetch the corrected one.
-        let is_anchor = |c: &Certificate<'_>| c.check(purpose, now.max(c.valid_from())).is_ok();
+        let time_for = |c: &Certificate<'_>| if purpose == Purpose::Server { now.max(c.valid_from()) } else { now };
+        let is_anchor = |c: &Certificate<'_>| c.check(purpose, time_for(c)).is_ok();
         let anchors = self.0.iter().filter_map(read).filter(is_anchor).collect();
         // Only CAs in the trusted file may be X.509 v1 certificates.
         let is_intermediate = |c: &Certificate<'_>| c.is_ca() && c.check(purpose, now).is_ok();

@@ -252,3 +252,6 @@ two budgets for one pod:
   expect: DisruptionBudget
   prints: ["a, b"]
   objects: [PDB/a: {status: {disruptionsAllowed: 1}}, PDB/b: {}, Pod/p: {}]
+node whose clock is ahead:
+  expect: WrongClock
+  objects: [Node/n1: {}, Lease/n1: {metadata: {namespace: kube-node-lease}, spec: {renewTime: '2100-01-01T00:00:00Z'}}]

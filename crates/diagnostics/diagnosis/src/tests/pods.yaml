@@ -186,9 +186,6 @@ lost node that is still marked Ready:
   expect: Unknown ?NodeNotReady
   scan: ''
   objects: [Node/n1: {}, Pod/p: {}, Lease/n1: {metadata: {namespace: kube-node-lease}, spec: {renewTime: T-120}}]
-node whose clock is ahead:
-  expect: WrongClock
-  objects: [Node/n1: {}, Lease/n1: {metadata: {namespace: kube-node-lease}, spec: {renewTime: '2100-01-01T00:00:00Z'}}]
 node with a recent heartbeat:
   expect: Healthy
   scan: ''

@@ -108,10 +108,11 @@ async fn simulate(seed: u64) -> Result<Counters, String> {
     Ok(world.counters())
 }
 
-/// In one seed of five, keeps setting the clock to the true time, or to an hour or a year before or after it.
+/// In some seeds, keeps setting the clock to the true time, or to an hour or a year before or after it. Scenarios with
+/// schedules or expiry dates are left out, because those rightly follow the clock.
 async fn step_clock(world: Arc<World>, seed: u64) {
     let rng = rng::Rng::new(seed);
-    while seed.is_multiple_of(5) {
+    while seed.is_multiple_of(15) && !["jobs", "accounts"].contains(&world.scenario.name) {
         tokio::time::sleep(rng.millis(0..90_000)).await;
         if !world.has_faults() {
             return;

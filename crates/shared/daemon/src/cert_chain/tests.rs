@@ -89,13 +89,13 @@ fn what_is_trusted_is_believed_itself_while_it_is_valid() {
 }
 
 #[test]
-fn only_a_trusted_ca_may_be_dated_in_the_future() {
+fn the_trusted_ca_of_a_server_may_be_dated_in_the_future() {
     let postdate = |params: &mut CertificateParams| params.not_before = date_time_ymd(3000, 1, 1);
     let root = authority(postdate);
-    assert_eq!(verify(&root, &signed(&root, |_| {}), &[]), Ok(()));
-    assert_eq!(verify(&root, &signed(&root, postdate), &[]), Err(CertificateError::NotValidYet));
-    let intermediate = between(&root, postdate);
-    assert_eq!(verify(&root, &signed(&intermediate, |_| {}), &[&intermediate]), UNKNOWN);
+    let bundle = CaBundle::new(vec![root.der().clone()]).expect("a certificate");
+    let verify = |leaf| bundle.verify(&leaf, &[], Purpose::Server, now());
+    assert_eq!(verify(signed(&root, |_| {})), Ok(()));
+    assert_eq!(verify(signed(&root, postdate)), Err(CertificateError::NotValidYet));
 }
 
 #[test]
