@@ -14,6 +14,8 @@ use crate::certificates::Certificates;
 
 /// Tokens are renewed at least once a day, whatever their lifetime.
 const MAX_AGE: SignedDuration = SignedDuration::from_hours(24);
+const MAX_CLOCK_SKEW: SignedDuration = SignedDuration::from_mins(1);
+const REFRESH_WHILE_SKEWED: SignedDuration = SignedDuration::from_secs(30);
 const DEFAULT_LIFETIME_SECONDS: i64 = 3600;
 
 #[derive(Debug, thiserror::Error)]
@@ -95,15 +97,31 @@ impl Tokens {
     }
 }
 
-/// Returns the time at 80% of the token's lifetime, capped by [`MAX_AGE`]. The `wanted` lifetime applies if the
-/// expiry shows that this clock and the API server's disagree.
+/// Returns the time at 80% of the token's lifetime, capped by [`MAX_AGE`].
+///
+/// If the expiry shows that this clock and the API server's disagree, the token may become invalid when they are
+/// corrected, so it is renewed soon.
 fn refresh_time(now: Timestamp, expires: Timestamp, wanted: SignedDuration) -> Timestamp {
-    let life =
-        Some(expires.duration_since(now)).filter(SignedDuration::is_positive).map_or(wanted, |it| it.min(wanted));
+    let life = expires.duration_since(now);
+    if !life.is_positive() || life > wanted + MAX_CLOCK_SKEW {
+        return now + REFRESH_WHILE_SKEWED;
+    }
     now + (life * 8 / 10).min(MAX_AGE).max(SignedDuration::from_secs(1))
 }
 
 accessors! {
     /// Provides the ServiceAccount token cache.
     pub trait HasTokens { fn tokens(&self) -> &Tokens; }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_token_from_a_server_with_another_time_is_renewed_soon() {
+        let (at, wanted) = (|seconds| Timestamp::constant(seconds, 0), SignedDuration::from_secs(1000));
+        let refresh = |expires| refresh_time(at(0), at(expires), wanted).as_second();
+        assert_eq!([1000, 500, 9000, -9000].map(refresh), [800, 400, 30, 30]);
+    }
 }
