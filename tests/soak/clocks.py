@@ -4,7 +4,7 @@ import time
 from pathlib import Path
 
 from machines import eventually, require
-from small_cluster import SmallCluster
+from small_cluster import BACKUP, SmallCluster
 
 HOSTS = ("node-1", "cp-1")
 # Certificates last 365 days.
@@ -55,7 +55,9 @@ def database_pod(cluster: SmallCluster) -> tuple[str, int]:
 
 
 def settle(cluster: SmallCluster) -> None:
-    """Waits until certificates, tokens, controllers, logs and the database all work."""
+    """Waits until certificates, tokens, backups, controllers, logs and the database all work."""
+    # systemd keeps the true time, so its timer would not notice that a backup is due.
+    cluster.machines.retry("cp-1", BACKUP)
     for host in reversed(HOSTS):
         cluster.machines.retry(host, "kubeadm doctor --no-pods | sed -E '/^(ok|skip) /d' >&2")
     token = TOKEN.format(uid=database_pod(cluster)[0])

@@ -99,10 +99,11 @@ pub fn is_ephemeral(claim: &PersistentVolumeClaim) -> bool {
     claim.metadata.owner_references.iter().flatten().any(|owner| owner.kind == "Pod" && owner.controller == Some(true))
 }
 
-/// Formats the time from `time` until `now`, such as `3h5m`.
+/// Formats the time from `time` until `now`, such as `3h5m`. It is negative if a clock was wrong.
 pub fn format_age(time: Timestamp, now: Timestamp) -> String {
-    let seconds = now.duration_since(time).as_secs();
-    format!("{:#}", SignedDuration::from_secs(if seconds < 600 { seconds } else { seconds / 60 * 60 })).replace(' ', "")
+    let (sign, seconds) = (if time > now { "-" } else { "" }, now.duration_since(time).as_secs().abs());
+    let age = SignedDuration::from_secs(if seconds < 600 { seconds } else { seconds / 60 * 60 });
+    format!("{sign}{age:#}").replace(' ', "")
 }
 
 /// Returns a function that shows how a long step advances: on one line of a terminal, or else as a log.

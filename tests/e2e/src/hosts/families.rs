@@ -36,7 +36,9 @@ fn found(h: &Hosts, order: &[usize], mode: &str) -> anyhow::Result<()> {
         h.provision(host)?;
         h.sh(host, &format!("echo ARGS=--proxy-mode={mode} >/etc/default/kube-proxy"))?;
         if order == [1] {
-            h.sh(host, "ip -4 address flush dev eth0")?;
+            // The registry has no IPv6 address.
+            let import = "for image in /mnt/shared/images/{*web-v1,busybox-1.36}.tar; do ctr -n k8s.io images import $image; done";
+            h.sh(host, &format!("ip -4 address flush dev eth0; {import}"))?;
         }
     }
     let [pods, services] = [PODS, SERVICES].map(|both| of_families(order, both).join(","));

@@ -129,10 +129,10 @@ impl Status {
             bail!("the last scheduled backup failed: {error}");
         }
         let since = self.last_success.unwrap_or(enabled);
-        ensure!(
-            now.duration_since(since).unsigned_abs() <= max_age,
-            "no scheduled backup has succeeded since {since:.0}"
-        );
+        if now.duration_since(since).unsigned_abs() > max_age {
+            ensure!(since < now, "the last backup is dated {since:.0}, in the future: the clock is or was wrong");
+            bail!("no scheduled backup has succeeded since {since:.0}");
+        }
         Ok(match self.last_success {
             Some(time) => format!("the last verified backup was taken at {time:.0}"),
             None => "scheduled; none has been taken yet".to_owned(),
