@@ -9,6 +9,7 @@ use ring::digest::{Context, SHA256};
 
 use crate::config::Host;
 use crate::plan::Plan;
+use crate::release::{self, Release};
 use crate::step::Step;
 use crate::{daemons, doctor, paths};
 
@@ -40,6 +41,7 @@ impl SetupCommand {
 
 /// Starts those units of a node that are stopped or disabled. Returns false if the cluster no longer has this node.
 pub fn keep_running(host: &Host) -> anyhow::Result<bool> {
+    release::check_unchanged(&Release::of(host)?.name)?;
     let api = host.api()?;
     let node = api.find(&format!("/api/v1/nodes/{}", host.name()));
     if matches!(node, Ok(None)) || (node.is_err() && api.is_unauthorized()) {
