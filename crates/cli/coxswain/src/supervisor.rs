@@ -1,5 +1,6 @@
 //! The supervisor: one process per cluster that restarts crashed daemons and rotates their logs. It also withdraws
-//! built-ins that an add-on has replaced, keeps the host's routes to pods, and repeats deferred writes.
+//! built-ins that an add-on has replaced, keeps the host's routes to pods, repeats deferred writes, and keeps the
+//! user's manifests applied.
 //!
 //! It keeps no state that matters, and restarts daemons only under the cluster's lock, so commands need not talk to it.
 
@@ -47,6 +48,7 @@ pub(crate) fn run(cluster: &Cluster) {
         addons::spawn_reconcilers(cluster, log);
         deferred::spawn_retry_thread(cluster, log);
     }
+    keep_manifests_applied(cluster.clone());
     let (mut backoffs, mut processes) = (HashMap::new(), HashMap::new());
     while !matches!(cluster.dir.join(RECORD_FILE).try_exists(), Ok(false)) {
         while waitpid(None, Some(WaitPidFlag::WNOHANG)).is_ok_and(|status| status.pid().is_some()) {}
@@ -71,6 +73,14 @@ pub(crate) fn run(cluster: &Cluster) {
         }
     }
     crate::down::release_host(cluster).unwrap_or_else(|error| log(&format!("failed to clean up the host: {error:#}")));
+}
+
+fn keep_manifests_applied(cluster: Cluster) {
+    const HOST: &str = "control-plane";
+    std::thread::spawn(move || {
+        let connect = || Ok((cluster.api()?, vec![HOST.to_owned()]));
+        host_setup::manifests::keep_applied(&cluster.dir.join("apply"), HOST, connect, log)
+    });
 }
 
 fn restart(cluster: &Cluster, backoffs: &mut HashMap<String, Backoff>) -> anyhow::Result<()> {

@@ -16,6 +16,7 @@ use serde_json::Value;
 
 pub use self::refusal::probe_kubelet_writes as refusal_of_kubelet;
 pub use self::refusal::{NodeAdmissionProbe, Refused};
+use crate::resource::version_path;
 use crate::system::RUNTIME;
 
 /// The time limit of one request.
@@ -200,25 +201,33 @@ impl Api {
 
     /// Deletes the object at `path`, unless it has been replaced by one with another UID.
     pub fn delete_uid(&self, path: &str, uid: &str) -> anyhow::Result<()> {
-        let options = serde_json::json!({"preconditions": {"uid": uid}});
-        self.send(Method::DELETE, path, "application/json", Some(&options)).map(drop)
+        self.delete_with(path, &serde_json::json!({"preconditions": {"uid": uid}}))
+    }
+
+    /// Deletes the object at `path`, if it exists, with these `DeleteOptions`.
+    pub(crate) fn delete_with(&self, path: &str, options: &Value) -> anyhow::Result<()> {
+        self.send(Method::DELETE, path, "application/json", Some(options)).map(drop)
     }
 
     /// Like [`Self::delete_uid`], without a grace period.
     pub fn delete_now(&self, path: &str, uid: &str) -> anyhow::Result<()> {
         let options = serde_json::json!({"preconditions": {"uid": uid}, "gracePeriodSeconds": 0});
-        self.send(Method::DELETE, path, "application/json", Some(&options)).map(drop)
+        self.delete_with(path, &options)
     }
 
     /// Deletes the object at `path`, unless it has changed since it was read.
     pub fn delete_unchanged(&self, path: &str, object: &Value) -> anyhow::Result<()> {
         let options = serde_json::json!({"preconditions": {"resourceVersion": api::meta::resource_version(object)}});
-        self.send(Method::DELETE, path, "application/json", Some(&options)).map(drop)
+        self.delete_with(path, &options)
     }
 
     /// Applies an object on the server as the field manager `kubeadm`, overriding conflicts.
     pub fn apply(&self, object: &Value) -> anyhow::Result<Value> {
-        let path = format!("{}?fieldManager=kubeadm&force=true", path_of(object));
+        self.apply_at(&path_of(object), "kubeadm", object)
+    }
+
+    pub(crate) fn apply_at(&self, path: &str, manager: &str, object: &Value) -> anyhow::Result<Value> {
+        let path = format!("{path}?fieldManager={manager}&force=true");
         self.write(Method::PATCH, &path, "application/apply-patch+yaml", object)
     }
 
@@ -256,13 +265,12 @@ impl Api {
 pub(crate) fn path_of(object: &Value) -> String {
     let text = |value: &Value| value.as_str().unwrap_or_default().to_owned();
     let (version, kind) = (text(&object["apiVersion"]), text(&object["kind"]).to_lowercase());
-    let root = if version == "v1" { "api" } else { "apis" };
     let within = object["metadata"]["namespace"]
         .as_str()
         .map(|namespace| format!("namespaces/{namespace}/"))
         .unwrap_or_default();
     let plural = if kind.ends_with('s') { "es" } else { "s" };
-    format!("/{root}/{version}/{within}{kind}{plural}/{}", text(&object["metadata"]["name"]))
+    format!("{}/{within}{kind}{plural}/{}", version_path(&version), text(&object["metadata"]["name"]))
 }
 
 /// The entries of a list in an object.

@@ -12,6 +12,7 @@ mod disk;
 pub mod dns;
 mod finding;
 pub mod kernel;
+mod manifests;
 mod network;
 mod peers;
 mod probe;
@@ -255,6 +256,7 @@ const CHECKS: &[Check] = &[
         |host| crate::registries::cluster::check(Ok(peers::api(host)?), host.name()),
         "run `kubeadm registries sync` here, or `kubeadm registries apply FILE` on a control-plane node",
     ),
+    check("Manifests", When::Running, manifests::check, "correct the file; nothing is pruned until then"),
     check(
         "Clock",
         When::Running,

@@ -6,6 +6,8 @@ pub const ETC: &str = "/etc/kubernetes";
 pub const PKI: &str = "/etc/kubernetes/pki";
 pub const CA: &str = "/etc/kubernetes/pki/ca.crt";
 pub const ENCRYPTION: &str = "/etc/kubernetes/encryption.yaml";
+/// The manifests that are kept applied.
+pub const APPLY: &str = "/etc/kubernetes/apply";
 pub const AUDIT_LOG: &str = "/var/log/kubernetes/audit.log";
 pub const CONTROLLER_MANAGER: &str = "/var/lib/kube-controller-manager";
 /// The store's `--initial-cluster` flags, which have no effect once it has data.

@@ -4,12 +4,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use api::meta;
+use host_setup::resource::{Resource, version_path};
 use host_setup::rest::{Api, each};
 use host_volumes::deleted;
 use serde_json::Value;
 
 use crate::manifest;
-use crate::object::{Id, NAMESPACE, PVC, Resource, owners, text, type_of, version_path};
+use crate::object::{Id, NAMESPACE, PVC, owners, text, type_of};
 use crate::plan::Cluster;
 use crate::progress::Log;
 use crate::request::Options;
@@ -50,12 +51,7 @@ pub fn read(api: &Api, saved: &[Saved], volumes: Vec<Volume>, options: &Options)
 fn discover(api: &Api, api_version: &str, kind: &str) -> anyhow::Result<Option<Resource>> {
     let served_in = |api_version: &str| {
         let list = api.find(&version_path(api_version))?.unwrap_or_default();
-        let found = each(&list["resources"]).find(|it| it["kind"] == kind && !text(&it["name"]).contains('/'));
-        anyhow::Ok(found.map(|found| Resource {
-            api_version: api_version.to_owned(),
-            plural: text(&found["name"]).to_owned(),
-            is_namespaced: found["namespaced"] == true,
-        }))
+        anyhow::Ok(Resource::find(&list, api_version, kind))
     };
     let exact = served_in(api_version)?;
     let (None, Some((group, _))) = (&exact, api_version.split_once('/')) else { return Ok(exact) };

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use anyhow::{Context as _, bail, ensure};
 use api::meta;
+use host_setup::resource::Resource;
 use host_setup::rest::{Api, each};
 use host_volumes::backups::{self, Catalog};
 use host_volumes::deleted;
@@ -12,7 +13,7 @@ use local_volumes::moves::{MOVE, USE_STALE_ANNOTATION};
 use serde_json::{Value, json};
 
 use crate::manifest;
-use crate::object::{Id, NAMESPACE, Resource, owners, text};
+use crate::object::{Id, NAMESPACE, owners, text};
 use crate::plan::{Action, Cluster, Plan, Step};
 use crate::progress::Log;
 use crate::request::Options;

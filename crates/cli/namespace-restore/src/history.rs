@@ -1,10 +1,11 @@
 //! Reads from the object history what the deletion of a namespace or a PVC removed.
 
 use api::meta;
+use host_setup::resource::Resource;
 use host_setup::rest::{Api, each};
 use serde_json::Value;
 
-use crate::object::{Resource, revision, text};
+use crate::object::{revision, text};
 use crate::progress::Log;
 use crate::saved::Deletion;
 

@@ -3,14 +3,11 @@
 use std::fmt;
 
 use jiff::{SignedDuration, Timestamp};
-use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use serde_json::Value;
 
 pub const NAMESPACE: (&str, &str) = ("", "Namespace");
 pub const PVC: (&str, &str) = ("", "PersistentVolumeClaim");
 pub const SECRET: (&str, &str) = ("", "Secret");
-
-const ESCAPED_IN_PATHS: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'.');
 
 /// Identifies an object within a namespace, in any API version.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -44,30 +41,6 @@ impl fmt::Display for Id {
         let dot = if self.group.is_empty() { "" } else { "." };
         write!(f, "{}{dot}{}/{}", self.kind.to_lowercase(), self.group, self.name)
     }
-}
-
-/// A kind in a version that the API server serves.
-#[derive(Clone, Debug)]
-pub struct Resource {
-    pub api_version: String,
-    pub plural: String,
-    pub is_namespaced: bool,
-}
-
-impl Resource {
-    pub fn collection(&self, namespace: &str) -> String {
-        let scope = if self.is_namespaced { format!("/namespaces/{namespace}") } else { String::new() };
-        format!("{}{scope}/{}", version_path(&self.api_version), self.plural)
-    }
-
-    pub fn path(&self, namespace: &str, name: &str) -> String {
-        format!("{}/{}", self.collection(namespace), utf8_percent_encode(name, ESCAPED_IN_PATHS))
-    }
-}
-
-pub fn version_path(api_version: &str) -> String {
-    let segments = api_version.split('/').map(|part| format!("/{}", utf8_percent_encode(part, ESCAPED_IN_PATHS)));
-    format!("/{}{}", if api_version.contains('/') { "apis" } else { "api" }, String::from_iter(segments))
 }
 
 /// Returns the API group and kind.

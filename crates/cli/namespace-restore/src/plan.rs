@@ -9,12 +9,13 @@ mod tests;
 use std::collections::{BTreeMap, BTreeSet};
 
 use api::meta;
+use host_setup::resource::Resource;
 use host_setup::rest::each;
 use jiff::Timestamp;
 use serde_json::Value;
 
 use crate::manifest;
-use crate::object::{Id, NAMESPACE, PVC, Resource, SECRET, owners, text, type_of};
+use crate::object::{Id, NAMESPACE, PVC, SECRET, owners, text, type_of};
 use crate::request::Options;
 use crate::saved::{Origin, Saved};
 use crate::volumes::{self, Volume, Wanted};

@@ -3,8 +3,8 @@
 //! reload them when they change.
 //!
 //! On a control-plane node, it also maintains the endpoints of DNS and metrics, and probes the host's kube-dns
-//! (`readiness`). It retries the writes that admission refused during a command (`deferred`), and takes over the
-//! backups of a node that is reset.
+//! (`readiness`). It retries the writes that admission refused during a command (`deferred`), takes over the
+//! backups of a node that is reset, and keeps the user's manifests applied.
 //!
 //! It reconciles on watch events, when its files change, when a certificate is due, when the clock is set, and every few
 //! minutes.
@@ -26,7 +26,7 @@ use daemon::watch_file::Watch;
 use host_setup::certs::{self, RenewalPolicy};
 use host_setup::rest::{Api, SECRETS, SIGNING_REQUESTS};
 use host_setup::system::{self, RUNTIME};
-use host_setup::{built_ins, files};
+use host_setup::{built_ins, files, manifests};
 use jiff::Timestamp;
 use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::Gauge;
@@ -96,6 +96,9 @@ pub fn run(host: Host) -> anyhow::Result<()> {
         CertsDaemon::record_event(host, "Warning", "NodeAddressLost", message)
     });
     crate::registries::cluster::watch_secret(certs_daemon.host.clone());
+    if certs_daemon.host.is_control_plane {
+        keep_manifests_applied(certs_daemon.host.clone());
+    }
     watch_clock(wake.clone());
     watch_files(wake)?;
     reconcile_forever(certs_daemon, &woken)
@@ -135,6 +138,17 @@ fn watch_files(wake: SyncSender<()>) -> anyhow::Result<()> {
         }
     });
     Ok(())
+}
+
+fn keep_manifests_applied(host: Host) {
+    std::thread::spawn(move || {
+        let connect = || {
+            let api = host.api()?;
+            let hosts = ClusterState::fetch(&api)?.servers.into_keys().collect();
+            Ok((api, hosts))
+        };
+        manifests::keep_applied(paths::APPLY.as_ref(), host.name(), connect, |message| tracing::warn!("{message}"))
+    });
 }
 
 fn watch_clock(wake: SyncSender<()>) {

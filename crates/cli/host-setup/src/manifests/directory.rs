@@ -1,0 +1,106 @@
+//! Reads the directory of manifests.
+
+use std::collections::BTreeMap;
+use std::os::unix::fs::MetadataExt as _;
+use std::path::Path;
+
+use anyhow::{Context as _, anyhow, ensure};
+use serde_json::Value;
+
+const MAX_FILE_BYTES: u64 = 64 << 20;
+
+/// The manifests by name, each with a value that changes with its content. That is `None` for a dangling symlink.
+pub type Listing = BTreeMap<String, Option<(u64, u64, i64, i64)>>;
+
+/// The content of one file.
+#[derive(Debug, PartialEq)]
+pub struct Manifest {
+    /// The same for all files with the same objects, whatever their encoding, line ends and comments.
+    pub digest: String,
+    /// Each object with its first line. Namespaces and CRDs come first, because the others need them.
+    pub objects: Vec<(usize, Value)>,
+}
+
+/// Returns nothing if any part of the directory is unreadable, so that no file counts as deleted.
+pub fn list(dir: &Path) -> Listing {
+    let entries = std::fs::read_dir(dir).and_then(Iterator::collect::<Result<Vec<_>, _>>).unwrap_or_default();
+    let names = entries.iter().filter_map(|entry| entry.file_name().into_string().ok());
+    let is_manifest = |name: &String| {
+        !name.starts_with('.') && name.rsplit_once('.').is_some_and(|(_, end)| matches!(end, "yaml" | "yml" | "json"))
+    };
+    let version =
+        |name: &str| dir.join(name).metadata().ok().map(|it| (it.ino(), it.len(), it.ctime(), it.ctime_nsec()));
+    names.filter(is_manifest).map(|name| (name.clone(), version(&name))).collect()
+}
+
+pub fn read(path: &Path) -> anyhow::Result<Manifest> {
+    let metadata = path.metadata()?;
+    ensure!(metadata.is_file(), "it is not a regular file");
+    ensure!(metadata.len() <= MAX_FILE_BYTES, "it is larger than {} MiB", MAX_FILE_BYTES >> 20);
+    parse(&daemon::text::read(path)?)
+}
+
+fn parse(text: &str) -> anyhow::Result<Manifest> {
+    let mut objects = Vec::new();
+    for (above, document) in daemon::config::documents(text) {
+        let blank = document.lines().take_while(|line| line.trim().is_empty() || line.starts_with('#')).count();
+        let line = above + blank + 1;
+        // Only a document with an error is parsed below the lines above it, which makes the error's line right.
+        let parsed =
+            daemon::config::yaml(&document).or_else(|_| daemon::config::yaml(&("\n".repeat(above) + &document)));
+        let mut object: Value = parsed.map_err(|error| anyhow!(daemon::config::yaml_error_message(&error)))?;
+        let is_list = object["kind"].as_str().is_some_and(|kind| kind.ends_with("List"));
+        let items = match object.get_mut("items") {
+            Some(Value::Array(items)) if is_list => std::mem::take(items),
+            _ => vec![object],
+        };
+        for item in items {
+            for field in ["/apiVersion", "/kind", "/metadata/name"] {
+                let text = item.pointer(field).and_then(Value::as_str).filter(|text| !text.is_empty());
+                text.with_context(|| format!("line {line}: {} is missing", field[1..].replace('/', ".")))?;
+            }
+            objects.push((line, item));
+        }
+    }
+    ensure!(!objects.is_empty(), "it has no objects; to prune the earlier ones, delete the file");
+    let digest = digest(&Value::from_iter(objects.iter().map(|(_, object)| object.clone())).to_string());
+    objects
+        .sort_by_key(|(_, object)| !matches!(object["kind"].as_str(), Some("Namespace" | "CustomResourceDefinition")));
+    Ok(Manifest { digest, objects })
+}
+
+pub fn digest(text: &str) -> String {
+    hex::encode(&ring::digest::digest(&ring::digest::SHA256, text.as_bytes()).as_ref()[..12])
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const CLEAN: &str = "apiVersion: v1\nkind: ConfigMap\nmetadata: {name: a}\n---\n\
+        {apiVersion: v1, kind: List, items: [{apiVersion: v1, kind: Namespace, metadata: {name: b}}]}\n";
+
+    #[test]
+    fn a_file_as_people_save_it_has_the_same_digest() -> anyhow::Result<()> {
+        let clean = parse(CLEAN)?;
+        let names = Vec::from_iter(clean.objects.iter().map(|(line, object)| (*line, api::meta::name(object))));
+        assert_eq!(names, [(5, "b"), (1, "a")]);
+        for text in [CLEAN.replace('\n', "\r\n"), format!("\u{feff}---\n# note\n---\n{CLEAN}---\n")] {
+            assert_eq!(parse(&text)?.digest, clean.digest, "{text:?}");
+        }
+        Ok(())
+    }
+
+    #[test]
+    fn an_error_names_its_line() {
+        for (text, expected) in [
+            (format!("{CLEAN}---\n# note\napiVersion: v1\nkind: Secret\n"), "line 8: metadata.name is missing"),
+            (format!("{CLEAN}---\nkind: a\nkind: b\n"), "line 8"),
+            (format!("{CLEAN}---\nplain text\n"), "line 7: apiVersion is missing"),
+            ("# nothing\n".to_owned(), "no objects"),
+        ] {
+            let error = parse(&text).expect_err(&text).to_string();
+            assert!(error.contains(expected), "{error}");
+        }
+    }
+}

@@ -1,0 +1,166 @@
+//! Keeps a directory of manifests applied, and prunes the objects that were removed from it.
+//!
+//! Every control-plane host runs this on its own directory. They agree through one record per file name.
+
+mod cluster;
+mod directory;
+mod record;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::Path;
+use std::time::{Duration, Instant};
+
+pub use self::cluster::PRUNE_ANNOTATION;
+use self::cluster::{Applier, StoredRecord};
+use self::directory::{Listing, Manifest};
+use self::record::Inventory;
+use crate::rest::Api;
+
+/// Files are read once they have not changed for this long, so that one that is half written prunes nothing.
+const POLL_INTERVAL: Duration = Duration::from_secs(2);
+/// How often changes that others made to the objects are undone.
+const RESYNC_PERIOD: Duration = Duration::from_secs(60);
+const MAX_RETRY_DELAY: Duration = Duration::from_secs(30);
+const MAX_ERRORS_PER_FILE: usize = 10;
+
+/// What a user should know about the files.
+#[derive(Debug, Default, PartialEq)]
+pub struct Report {
+    /// How many files the cluster knows.
+    pub files: usize,
+    /// What could not be read or applied.
+    pub errors: Vec<String>,
+    /// Files that differ between hosts, and objects that were not pruned.
+    pub warnings: Vec<String>,
+}
+
+/// Reads the results of all `hosts` from the cluster.
+pub fn report(api: &Api, hosts: &[String]) -> anyhow::Result<Report> {
+    let (records, mut report) = (StoredRecord::list(api)?, Report::default());
+    for (file, StoredRecord { record, .. }) in &records {
+        report.files += usize::from(!record.copies.is_empty());
+        for host in hosts {
+            report
+                .errors
+                .extend(record.errors.get(host).into_iter().flatten().map(|it| format!("{file} on {host}: {it}")));
+            if record.copies.get(host).is_some_and(|digest| !digest.is_empty() && *digest != record.digest) {
+                report.warnings.push(format!("{file} on {host} is not the version that is applied"));
+            }
+        }
+        report
+            .warnings
+            .extend(record.removed.values().map(|path| format!("{path} is no longer in {file}, but was kept")));
+    }
+    Ok(report)
+}
+
+/// Runs forever. `connect` also returns the names of the control-plane hosts.
+pub fn keep_applied(
+    dir: &Path,
+    host: &str,
+    connect: impl Fn() -> anyhow::Result<(Api, Vec<String>)>,
+    log: fn(&str),
+) -> ! {
+    let (mut seen, mut due, mut delay, mut logged) =
+        (Listing::new(), dir.exists().then(Instant::now), POLL_INTERVAL, Vec::new());
+    loop {
+        std::thread::sleep(POLL_INTERVAL);
+        let listing = directory::list(dir);
+        if listing != seen {
+            (seen, due, delay) = (listing, Some(Instant::now()), POLL_INTERVAL);
+            continue;
+        }
+        if due.is_none_or(|due| Instant::now() < due) {
+            continue;
+        }
+        let files = BTreeMap::from_iter(seen.keys().map(|name| (name.clone(), directory::read(&dir.join(name)))));
+        if directory::list(dir) != seen {
+            continue;
+        }
+        let synced =
+            connect().and_then(|(api, hosts)| sync(&api, host, &hosts, &files).and_then(|()| report(&api, &hosts)));
+        let Report { errors, warnings, .. } =
+            synced.unwrap_or_else(|error| Report { errors: vec![format!("{error:#}")], ..Report::default() });
+        (due, delay) = match errors.is_empty() {
+            true => ((!files.is_empty()).then(|| Instant::now() + RESYNC_PERIOD), POLL_INTERVAL),
+            false => (Some(Instant::now() + delay / 2), MAX_RETRY_DELAY.min(delay * 2)),
+        };
+        let messages = [errors, warnings].concat();
+        messages.iter().filter(|it| !logged.contains(*it)).for_each(|it| log(&format!("{}: {it}", dir.display())));
+        logged = messages;
+    }
+}
+
+fn sync(
+    api: &Api,
+    host: &str,
+    hosts: &[String],
+    files: &BTreeMap<String, anyhow::Result<Manifest>>,
+) -> anyhow::Result<()> {
+    let (mut records, mut applier) = (StoredRecord::list(api)?, Applier::new(api));
+    // An empty or missing directory is more likely a mistake than a wish to delete everything.
+    if files.is_empty() {
+        return records.values_mut().try_for_each(|stored| {
+            stored.record.errors.remove(host);
+            stored.save(api)
+        });
+    }
+    for (name, manifest) in files {
+        let stored = records.entry(name.clone()).or_insert_with(|| StoredRecord::new(name));
+        let errors = match manifest {
+            Ok(manifest) if stored.record.observe(host, &manifest.digest, hosts) => {
+                // The other hosts must stop applying their version first.
+                stored.save(api)?;
+                let (applied, errors) = apply(&mut applier, manifest);
+                stored.record.set_applied(applied, errors.is_empty());
+                errors
+            }
+            Ok(_) => Vec::new(),
+            Err(error) => {
+                stored.record.copies.entry(host.to_owned()).or_default();
+                vec![format!("{error:#}")]
+            }
+        };
+        stored.record.errors.retain(|other, _| other != host && hosts.contains(other));
+        stored.record.errors.extend((!errors.is_empty()).then(|| (host.to_owned(), errors)));
+        stored.save(api)?;
+    }
+    for (_, stored) in records.iter_mut().filter(|(name, _)| !files.contains_key(*name)) {
+        stored.record.observe_absence(host, hosts);
+        stored.save(api)?;
+    }
+    // An object may have moved into the file that failed.
+    let has_failed = records.values().any(|it| hosts.iter().any(|host| it.record.errors.contains_key(host)));
+    if has_failed { Ok(()) } else { prune(api, &mut records) }
+}
+
+fn apply(applier: &mut Applier<'_>, manifest: &Manifest) -> (Inventory, Vec<String>) {
+    let (mut applied, mut errors) = (Inventory::new(), Vec::new());
+    for (line, object) in &manifest.objects {
+        match applier.apply(object) {
+            Ok((uid, path)) => drop(applied.insert(uid, path)),
+            Err(error) if errors.len() < MAX_ERRORS_PER_FILE => {
+                let (kind, name) = (object["kind"].as_str().unwrap_or_default(), api::meta::name(object));
+                errors.push(format!("line {line}: {kind} {name}: {:.500}", format!("{error:#}")));
+            }
+            Err(_) => {}
+        }
+    }
+    (applied, errors)
+}
+
+fn prune(api: &Api, records: &mut BTreeMap<String, StoredRecord>) -> anyhow::Result<()> {
+    let wanted = BTreeSet::from_iter(records.values().flat_map(|it| it.record.objects.keys().cloned()));
+    let mut outcome = Ok(());
+    for stored in records.values_mut() {
+        stored.record.removed.retain(|uid, path| {
+            let is_done = if wanted.contains(uid) { Ok(true) } else { cluster::prune(api, uid, path) };
+            !is_done.unwrap_or_else(|error| {
+                outcome = Err(error);
+                false
+            })
+        });
+        stored.save(api)?;
+    }
+    outcome
+}
