@@ -164,7 +164,7 @@ def main() -> None:
             # Both hosts use this machine's disk, which may be mostly full.
             cluster.init("evictionHard: {nodefs.available: 1%, imagefs.available: 1%}")
             cluster.join(NODE)
-            cluster.sh(f"kubectl annotate node --all local.coxswain.io/keep-deleted=0")
+            cluster.sh("kubectl annotate node --all local.coxswain.io/keep-deleted=0")
             eventually(lambda: cluster.sh("kubectl get serviceaccount default"))
             if only in ("", "large"):
                 compare(cluster, f"{gigabytes} GB", gigabytes)

@@ -1,4 +1,4 @@
-"""Steps the clocks of two hosts under PostgreSQL. libfaketime moves those of the daemons and kubeadm, not the kernel's."""
+"""Steps the clocks of two hosts under PostgreSQL. libfaketime moves only those of the daemons and kubeadm."""
 
 import time
 from pathlib import Path
