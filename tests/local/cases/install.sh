@@ -24,7 +24,7 @@ echo other >'a prefix/bin/kubectl-why'
 prints 'kubectl-why was not installed by this script' "${install[@]}" "$url"
 [ "$(<'a prefix/bin/kubectl-why')" = other ]
 rm 'a prefix/bin/kubectl-why'
-"${install[@]}" "$url"
+prints 'is already installed' sh 'a prefix/lib/coxswain/install.sh'
 PATH="$work/a prefix/bin:$PATH" prints 'Usage: kubectl why' kubectl why --help
 assets="$work/a prefix/lib/coxswain/envtest"
 prints --listen-client-urls "$assets/etcd" --help

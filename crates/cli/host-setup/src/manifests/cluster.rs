@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 use super::directory::digest;
 use super::record::Record;
 use crate::resource::{Resource, version_path};
-use crate::rest::{Api, SECRETS, each};
+use crate::rest::{Api, SECRETS};
 
 const RECORD_TYPE: &str = "coxswain.io/applied-file";
 const FIELD_MANAGER: &str = "coxswain-apply";
@@ -89,10 +89,7 @@ impl<'a> Applier<'a> {
 
 /// Deletes an object that no file has any more. Returns false if it is kept, because it could take data with it.
 pub fn prune(api: &Api, uid: &str, path: &str) -> anyhow::Result<bool> {
-    let is_ours = |object: &Value| {
-        meta::uid(object) == uid && each(&object["metadata"]["managedFields"]).any(|it| it["manager"] == FIELD_MANAGER)
-    };
-    let Some(object) = api.find(path)?.filter(is_ours) else { return Ok(true) };
+    let Some(object) = api.find(path)?.filter(|object| meta::uid(object) == uid) else { return Ok(true) };
     if meta::annotation(&object, PRUNE_ANNOTATION) != Some("true") && may_hold_data(api, &object, path)? {
         return Ok(false);
     }
