@@ -13,7 +13,7 @@ use crate::rest::{Api, SECRETS};
 
 const RECORD_TYPE: &str = "coxswain.io/applied-file";
 const FIELD_MANAGER: &str = "coxswain-apply";
-/// With the value `true`, it allows pruning an object that can take data with it.
+/// With the value `true`, it allows pruning an object whose deletion can destroy data.
 pub const PRUNE_ANNOTATION: &str = "coxswain.io/prune";
 const KINDS_WITH_DATA: [&str; 4] =
     ["Namespace", "CustomResourceDefinition", "PersistentVolumeClaim", "PersistentVolume"];
@@ -62,7 +62,7 @@ impl StoredRecord {
     }
 }
 
-/// Applies the objects of one pass, and asks for each API version's resources once.
+/// Applies the objects of one pass, and caches discovery for that pass.
 pub struct Applier<'a> {
     api: &'a Api,
     discovery: BTreeMap<String, Value>,
@@ -87,7 +87,7 @@ impl<'a> Applier<'a> {
     }
 }
 
-/// Deletes an object that no file has any more. Returns false if it is kept, because it could take data with it.
+/// Deletes an object that no file has any more. Returns false if it is kept, because that could destroy data.
 pub fn prune(api: &Api, uid: &str, path: &str) -> anyhow::Result<bool> {
     let Some(object) = api.find(path)?.filter(|object| meta::uid(object) == uid) else { return Ok(true) };
     if meta::annotation(&object, PRUNE_ANNOTATION) != Some("true") && may_hold_data(api, &object, path)? {

@@ -45,7 +45,7 @@ fn parse(text: &str) -> anyhow::Result<Manifest> {
     for (above, document) in daemon::config::documents(text) {
         let blank = document.lines().take_while(|line| line.trim().is_empty() || line.starts_with('#')).count();
         let line = above + blank + 1;
-        // Only a document with an error is parsed below the lines above it, which makes the error's line right.
+        // After an error, parse again with leading blank lines, so that the message has the line in the file.
         let parsed =
             daemon::config::yaml(&document).or_else(|_| daemon::config::yaml(&("\n".repeat(above) + &document)));
         let mut object: Value = parsed.map_err(|error| anyhow!(daemon::config::yaml_error_message(&error)))?;

@@ -23,12 +23,12 @@ const RESYNC_PERIOD: Duration = Duration::from_secs(60);
 const MAX_RETRY_DELAY: Duration = Duration::from_secs(30);
 const MAX_ERRORS_PER_FILE: usize = 10;
 
-/// What a user should know about the files.
+/// The status of the manifests, for `doctor` and the log.
 #[derive(Debug, Default, PartialEq)]
 pub struct Report {
-    /// How many files the cluster knows.
+    /// The number of files that at least one host has.
     pub files: usize,
-    /// What could not be read or applied.
+    /// Read, parse and apply errors.
     pub errors: Vec<String>,
     /// Files that differ between hosts, and objects that were not pruned.
     pub warnings: Vec<String>,
@@ -44,7 +44,7 @@ pub fn report(api: &Api, hosts: &[String]) -> anyhow::Result<Report> {
                 .errors
                 .extend(record.errors.get(host).into_iter().flatten().map(|it| format!("{file} on {host}: {it}")));
             if record.copies.get(host).is_some_and(|digest| !digest.is_empty() && *digest != record.digest) {
-                report.warnings.push(format!("{file} on {host} is not the version that is applied"));
+                report.warnings.push(format!("{file} on {host} differs from the applied version"));
             }
         }
         report

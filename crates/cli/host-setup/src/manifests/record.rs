@@ -1,4 +1,4 @@
-//! What the cluster remembers of one file, and which host's version of it applies. Pure.
+//! The stored state of one manifest file, and conflict resolution between the hosts' versions. Pure.
 
 use std::collections::BTreeMap;
 
@@ -18,12 +18,12 @@ pub struct Record {
     pub objects: Inventory,
     /// Objects that the file no longer has, and that still exist.
     pub removed: Inventory,
-    /// What failed in the last attempt of each host.
+    /// The errors of each host's last sync.
     pub errors: BTreeMap<String, Vec<String>>,
 }
 
 impl Record {
-    /// Notes a host's version of the file, and returns whether to apply it. `hosts` are the cluster's current ones.
+    /// Records a host's version of the file, and returns whether to apply it. `hosts` are the cluster's current ones.
     ///
     /// The latest edit wins. A host's first version is no edit, because a new host may come with outdated files.
     pub fn observe(&mut self, host: &str, digest: &str, hosts: &[String]) -> bool {
@@ -35,7 +35,7 @@ impl Record {
         self.digest == digest
     }
 
-    /// Notes that a host does not have the file. Its objects are removed once the last host that had it deletes it.
+    /// Records that a host does not have the file. Its objects are removed once the last host that had it deletes it.
     pub fn observe_absence(&mut self, host: &str, hosts: &[String]) {
         self.errors.remove(host);
         if self.copies.remove(host).is_some() && !hosts.iter().any(|other| self.copies.contains_key(other)) {
@@ -43,7 +43,7 @@ impl Record {
         }
     }
 
-    /// Notes the objects that were applied. Only if they are the whole file do the others count as removed.
+    /// Records the applied objects. If the whole file was applied, its earlier objects are marked as removed.
     pub fn set_applied(&mut self, applied: Inventory, is_whole: bool) {
         if is_whole {
             self.removed.append(&mut self.objects);

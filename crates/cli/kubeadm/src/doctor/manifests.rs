@@ -19,8 +19,9 @@ pub fn check(host: &Host) -> anyhow::Result<String> {
         Vec::from_iter(lines.iter().take(MAX_LINES).cloned().chain(more)).join("; ")
     };
     anyhow::ensure!(errors.is_empty(), summary(&errors));
-    let fix =
-        format!("give all hosts the same files; delete kept objects, or annotate them with {PRUNE_ANNOTATION}=true");
+    let fix = format!(
+        "copy the same files to all hosts; delete unpruned objects, or annotate them with {PRUNE_ANNOTATION}=true"
+    );
     anyhow::ensure!(warnings.is_empty(), Finding::warn(summary(&warnings)).with_fix(fix));
     Ok(format!("files applied from {}: {files}", crate::paths::APPLY))
 }
