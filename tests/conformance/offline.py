@@ -13,7 +13,8 @@ from stand_ins import MANIFEST_TYPE, StandIns
 
 # An address on the namespace's loopback interface, which nodes reach through their default route.
 ADDRESS = "198.18.0.1"
-REGISTRY_PORT = 5000
+# Docker cannot redirect a registry to another port.
+REGISTRY_PORT = 80
 CLONE_NEWNET = 0x40000000
 
 

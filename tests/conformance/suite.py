@@ -16,9 +16,9 @@ import urllib.request
 from collections import Counter
 from pathlib import Path
 
-import crio
 import ginkgo
 import offline
+import runtimes
 import specs
 from cluster import Cluster
 from results import Journal, Result, junit, summary
@@ -64,7 +64,9 @@ def parse_arguments() -> argparse.Namespace:
     add("--procs", type=positive, default=8, metavar="N", help="concurrent specs in the parallel phase (default: 8)")
     add("--nodes", type=int, choices=[1, 2, 3], help="default: 2, or 3 with --wide")
     add("--proxy-mode", choices=["iptables", "nftables"], default="iptables", help="default: iptables")
-    add("--cri-o", type=absolute, metavar="DIR", help="run pods on CRI-O: the directory with crio and pinns")
+    add_runtime = parser.add_mutually_exclusive_group().add_argument
+    add_runtime("--cri-o", type=absolute, metavar="DIR", help="run pods on CRI-O: the directory with crio and pinns")
+    add_runtime("--docker", type=absolute, metavar="DIR", help="or on Docker: with dockerd, docker and cri-dockerd")
     add("--kubeadm-security", action="store_true", help="encrypt Secrets and write an audit log, as kubeadm does")
     add("--kubernetes-version", choices=["1.36", "1.37"], default=SUITE_VERSION, help="the cluster's; default: 1.36")
     add("--images", choices=["auto", "real", "stand-ins"], default="auto", help="auto: real ones if they are reachable")
@@ -81,10 +83,11 @@ def parse_arguments() -> argparse.Namespace:
     for name in ["e2e.test", "ginkgo"] + (["agnhost"] if args.images == "stand-ins" else []):
         if not shutil.which(args.suite / name):
             parser.error(f"{args.suite / name} is missing or not executable")
-    for name in ["crio", "pinns"] if args.cri_o else []:
-        if not shutil.which(args.cri_o / name):
-            parser.error(f"{args.cri_o / name} is missing or not executable")
-    if args.cri_o and args.wide:
+    for directory, names in [(args.cri_o, ["crio", "pinns"]), (args.docker, ["dockerd", "docker", "cri-dockerd"])]:
+        for name in names if directory else []:
+            if not shutil.which(directory / name):
+                parser.error(f"{directory / name} is missing or not executable")
+    if (args.cri_o or args.docker) and args.wide:
         parser.error("--wide needs containerd")
     args.nodes = args.nodes or (3 if args.wide else 2)
     if args.wide:
@@ -150,14 +153,20 @@ def remove_work(args: argparse.Namespace, logs: Path) -> None:
         link.unlink()
 
 
+def other_runtime(args: argparse.Namespace) -> runtimes.Runtime | None:
+    if args.cri_o:
+        return runtimes.crio(args.cri_o, args.images == "stand-ins")
+    return runtimes.docker(args.docker, args.images == "stand-ins") if args.docker else None
+
+
 def start_cluster(args: argparse.Namespace, cluster: Cluster) -> None:
     cluster.kubeadm_security = args.kubeadm_security
     cluster.kubernetes_version = args.kubernetes_version
-    if args.cri_o:
-        cluster.mounts.append(f"{args.cri_o}:{crio.PROGRAMS}:ro")
+    if runtime := other_runtime(args):
+        cluster.mounts.append(f"{runtime.programs}:{runtimes.PROGRAMS}:ro")
     cluster.up(args.nodes, args.proxy_mode, args.images == "stand-ins", args.dual_stack, args.extra_arg)
-    if args.cri_o:
-        crio.start(cluster, args.images == "stand-ins", has_capability("CAP_SYS_RESOURCE"))
+    if runtime:
+        runtimes.start(cluster, runtime, has_capability("CAP_SYS_RESOURCE"))
     if args.wide:
         cluster.prepare_wide(args.suite / "manifests")
 
@@ -165,8 +174,8 @@ def start_cluster(args: argparse.Namespace, cluster: Cluster) -> None:
 def run_settings(args: argparse.Namespace, version: str) -> dict[str, str]:
     """The settings that the summary names, and that all parts of a resumed or merged run must share."""
     settings = {"suite": version, "images": args.images, "proxy mode": args.proxy_mode}
-    if args.cri_o:
-        settings["runtime"] = "CRI-O"
+    if runtime := other_runtime(args):
+        settings["runtime"] = runtime.name
     if args.kubeadm_security:
         settings["security"] = "kubeadm"
     if args.kubernetes_version != SUITE_VERSION:

@@ -18,8 +18,8 @@ need_e2e_tools
 [ -x /opt/coxswain-nginx/usr/sbin/nginx ] || unpack_package nginx /opt/coxswain-nginx
 if [[ " $*" == *" --cri-o"* ]]; then
     packages conmon=conmon
-    export COXSWAIN_RUNTIMES=''
 fi
+[[ ! " $*" =~ \ --(cri-o|docker) ]] || export COXSWAIN_RUNTIMES=''
 # Image volumes and user namespaces need containerd 2.
 if [ -z "${COXSWAIN_RUNTIMES+given}" ]; then
     runtime="$(need_containerd sid)" || die "failed to fetch containerd 2; set COXSWAIN_RUNTIMES='' to use the host's"
