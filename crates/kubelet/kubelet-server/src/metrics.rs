@@ -3,6 +3,8 @@
 
 use std::collections::BTreeMap;
 use std::fmt::Write;
+use std::os::unix::fs::MetadataExt as _;
+use std::path::Path;
 use std::sync::Arc;
 
 use daemon::exposition::negotiate;
@@ -15,6 +17,7 @@ use kubelet_pods::entry::PodEntry;
 use kubelet_pods::manager::Pods;
 use kubelet_volumes::disk::Disk;
 use kubelet_volumes::{pvc, volume_manager};
+use nix::sys::stat::{major, minor};
 use podsync::resources::{CPU_PERIOD, Limits};
 use podsync::{State, pod as spec};
 
@@ -127,6 +130,13 @@ const NETWORK_METRICS: [Metric<Interface>; 8] = [
     }),
 ];
 
+const NODE_DISK_METRICS: [Metric<Disk>; 4] = [
+    ("container_fs_limit_bytes", "Capacity of the file system in bytes", |it| Some(it.capacity_bytes as f64)),
+    ("container_fs_usage_bytes", "Used bytes of the file system", |it| Some(it.used_bytes as f64)),
+    ("container_fs_inodes_total", "Number of inodes of the file system", |it| Some(it.inodes as f64)),
+    ("container_fs_inodes_free", "Number of free inodes of the file system", |it| Some(it.inodes_free as f64)),
+];
+
 const PVC_METRICS: [Metric<Disk>; 6] = [
     ("kubelet_volume_stats_capacity_bytes", "Capacity of the volume in bytes", |it| Some(it.capacity_bytes as f64)),
     ("kubelet_volume_stats_available_bytes", "Available bytes in the volume", |it| Some(it.available_bytes as f64)),
@@ -144,18 +154,20 @@ fn working_set(of: &ContainerSample) -> Option<f64> {
     Some(of.memory().working_set_bytes?.value as f64)
 }
 
-/// A response in the Prometheus text format, built one metric family at a time.
+/// The text of each family of a response in the Prometheus text format, by its name.
 #[derive(Default)]
-struct MetricsPage(String);
+struct MetricsPage(BTreeMap<String, String>);
 
 impl MetricsPage {
+    /// Adds samples to a family, which keeps its first help text.
     fn family(&mut self, name: &str, help: &str, samples: impl IntoIterator<Item = (String, f64)>) {
-        let kind = if name.ends_with("_total") { "counter" } else { "gauge" };
-        // Writing to a string cannot fail.
-        let _ = writeln!(self.0, "# HELP {name} {help}\n# TYPE {name} {kind}");
+        let kind = if name.ends_with("_total") && name != "container_fs_inodes_total" { "counter" } else { "gauge" };
+        let header = || format!("# HELP {name} {help}\n# TYPE {name} {kind}\n");
+        let text = self.0.entry(name.to_owned()).or_insert_with(header);
         for (labels, value) in samples {
             let labels = if labels.is_empty() { labels } else { format!("{{{labels}}}") };
-            let _ = writeln!(self.0, "{name}{labels} {value}");
+            // Writing to a string cannot fail.
+            let _ = writeln!(text, "{name}{labels} {value}");
         }
     }
 
@@ -172,10 +184,13 @@ impl MetricsPage {
 
     /// Responds in the format that the request's `Accept` header selects.
     fn respond(self, headers: &HeaderMap) -> Response<Body> {
-        let (status, content_type, content) =
-            negotiate(headers, (StatusCode::OK, daemon::metrics::CONTENT_TYPE, self.0));
-        content_response(status, content_type, content)
+        respond_with_metrics(headers, self.0.into_values().collect())
     }
+}
+
+fn respond_with_metrics(headers: &HeaderMap, text: String) -> Response<Body> {
+    let (status, content_type, content) = negotiate(headers, (StatusCode::OK, daemon::metrics::CONTENT_TYPE, text));
+    content_response(status, content_type, content)
 }
 
 fn pod_labels(pod: &RunningPod) -> String {
@@ -276,10 +291,35 @@ fn cadvisor_metrics(deps: &dyn StatsDeps, running: &[RunningPod]) -> MetricsPage
             .extend(network.interfaces.into_iter().map(|it| (format!("{labels},interface={}", quoted(&it.name)), it)));
     }
     page.add_families(&NETWORK_METRICS, &interfaces);
+    add_node_series(&mut page, &deps.settings().root_dir, now);
     let cores = deps.machine().capacity.get("cpu").map_or(0, podsync::quantity::value);
     page.single("machine_cpu_cores", "Number of logical CPU cores of the node", cores as f64);
     page.single("machine_memory_bytes", "Memory capacity of the node in bytes", deps.machine().memory_bytes as f64);
     page
+}
+
+/// Adds the series of the root cgroup, from which dashboards read the usage of the whole node.
+fn add_node_series(page: &mut MetricsPage, root_dir: &Path, now: f64) {
+    const LABELS: &str = r#"container="",namespace="",pod="",image="",name="",id="/""#;
+    let (memory, (busy, booted)) = (summary::node_memory(jiff::Timestamp::now()), kernel::host_cpu_time());
+    for (name, value) in [
+        ("container_cpu_usage_seconds_total", Some(busy as f64 / 1e9)),
+        ("container_memory_working_set_bytes", memory["workingSetBytes"].as_f64()),
+        ("container_memory_usage_bytes", memory["usageBytes"].as_f64()),
+        ("container_memory_rss", memory["rssBytes"].as_f64()),
+        ("container_start_time_seconds", booted.map(|time| time.as_second() as f64)),
+        ("container_last_seen", Some(now)),
+    ] {
+        page.family(name, "", value.map(|value| (LABELS.to_owned(), value)));
+    }
+    let interfaces = kernel::Network::of_process("self").into_iter().flat_map(|network| network.interfaces);
+    let interfaces = interfaces.map(|it| (format!("{LABELS},interface={}", quoted(&it.name)), it));
+    page.add_families(&NETWORK_METRICS, &Vec::from_iter(interfaces));
+    if let (Some(disk), Ok(dir)) = (Disk::at(root_dir), root_dir.metadata()) {
+        let number = format!("{}:{}", major(dir.dev()), minor(dir.dev()));
+        let labels = format!("{LABELS},device={:?}", cgroup::device_path(&number).unwrap_or(number));
+        page.add_families(&NODE_DISK_METRICS, &[(labels, disk)]);
+    }
 }
 
 /// Adds cAdvisor's swap, CPU, thread, block I/O and PSI metrics.
@@ -387,7 +427,7 @@ pub(crate) async fn kubelet_metrics(
         Some((format!("namespace={:?},persistentvolumeclaim={:?}", claim.namespace, claim.name), volume.disk))
     }));
     own.add_families(&PVC_METRICS, &Vec::from_iter(claims));
-    MetricsPage(own.0 + &health.metrics().encode()).respond(headers)
+    respond_with_metrics(headers, own.0.into_values().chain([health.metrics().encode()]).collect())
 }
 
 /// Serves `/metrics/probes`.
@@ -403,4 +443,21 @@ pub(crate) fn probe_metrics(headers: &HeaderMap, pods: &Pods) -> Response<Body> 
     }
     page.family("prober_probe_total", "Number of liveness, readiness and startup probes by result", samples);
     page.respond(headers)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_node_has_series_in_the_families_of_containers() {
+        let mut page = MetricsPage::default();
+        page.family("container_last_seen", "Help", [(r#"id="/a""#.to_owned(), 1.0)]);
+        add_node_series(&mut page, "/".as_ref(), 2.0);
+        let seen = Vec::from_iter(page.0["container_last_seen"].lines());
+        assert!(matches!(seen[..], ["# HELP container_last_seen Help", _, _, node] if node.ends_with(r#"id="/"} 2"#)));
+        for name in ["cpu_usage_seconds_total", "memory_working_set_bytes", "fs_limit_bytes"] {
+            assert!(page.0[&format!("container_{name}")].contains(r#"id="/""#), "{name}");
+        }
+    }
 }

@@ -10,7 +10,7 @@ use kubelet_devices::plugins::wire::csi::VolumeUsage;
 use kubelet_devices::plugins::wire::csi::volume_usage::Unit;
 use serde::Serialize;
 
-use crate::mounts::{has_foreign_mount, mounts_below};
+use crate::mounts::MountPoints;
 
 const LONG_PATH_BYTES: usize = 1_024;
 
@@ -51,7 +51,8 @@ impl Disk {
 
     /// Measures a directory that shares its file system with others.
     pub(crate) fn measure_directory(dir: &Path) -> Option<Disk> {
-        if has_foreign_mount(dir) { None } else { Some(Disk::at(dir)?.with_usage(walk_usage(dir))) }
+        let mounts = MountPoints::recent();
+        if mounts.is_foreign(dir) { None } else { Some(Disk::at(dir)?.with_usage(walk(dir, &mounts))) }
     }
 
     /// Converts the usage that a CSI driver reports. Returns `None` if that is empty.
@@ -84,16 +85,20 @@ impl Disk {
 
 /// Returns the usage of the files below a directory, excluding other file systems that are mounted there.
 pub fn usage_below(dir: &Path) -> DirectoryUsage {
-    if has_foreign_mount(dir) { DirectoryUsage::default() } else { walk_usage(dir) }
+    let mounts = MountPoints::read();
+    if mounts.is_foreign(dir) { DirectoryUsage::default() } else { walk(dir, &mounts) }
 }
 
 /// Like [`usage_below`], even if the directory is a mount point.
 pub(crate) fn walk_usage(dir: &Path) -> DirectoryUsage {
+    walk(dir, &MountPoints::read())
+}
+
+/// Mount points are skipped without a `stat`, because their server may be unreachable.
+fn walk(dir: &Path, mounted: &MountPoints) -> DirectoryUsage {
     let mut used = DirectoryUsage::default();
     let Ok(dir) = dir.canonicalize() else { return used };
     let Ok(top) = std::fs::symlink_metadata(&dir) else { return used };
-    // Mount points are skipped without a `stat`, because their server may be unreachable.
-    let mounted = mounts_below(&dir).unwrap_or_default();
     let (mut open, mut linked) = (vec![(dir, None)], std::collections::HashSet::new());
     while let Some((mut dir, mut anchor)) = open.pop() {
         // A pod can nest directories beyond the 4 KiB path limit, so deep ones are reached through a descriptor.

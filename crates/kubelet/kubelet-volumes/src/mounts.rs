@@ -1,8 +1,12 @@
 //! Reads the mount table, and unmounts and removes directory trees.
 
+use std::collections::HashMap;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::{Duration, Instant};
 
 use daemon::mount_table;
+use parking_lot::Mutex;
 
 use crate::volume::Result;
 
@@ -66,10 +70,32 @@ pub fn mounts_below(dir: &Path) -> std::io::Result<Vec<PathBuf>> {
     Ok(points.filter(|point| point.starts_with(&dir)).rev().collect())
 }
 
-/// Returns whether a file system other than tmpfs or hugetlbfs is mounted on `dir`. It is not the kubelet's, and may
-/// hang.
-pub(crate) fn has_foreign_mount(dir: &Path) -> bool {
-    file_system(dir).is_some_and(|(kind, _)| !matches!(&*kind, "tmpfs" | "hugetlbfs"))
+/// The type of the topmost file system at each mount point. It is empty if the table cannot be read.
+pub(crate) struct MountPoints(HashMap<PathBuf, String>);
+
+impl MountPoints {
+    pub(crate) fn read() -> Self {
+        Self(mount_table::read().into_iter().flatten().map(|mount| (mount.point, mount.file_system)).collect())
+    }
+
+    /// Returns a table that is good enough for statistics. It grows with the pods, so a scrape must not read it for
+    /// each directory.
+    pub(crate) fn recent() -> Arc<Self> {
+        const MAX_AGE: Duration = Duration::from_secs(1);
+        static LAST: Mutex<Option<(Arc<MountPoints>, Instant)>> = Mutex::new(None);
+        let mut last = LAST.lock();
+        last.take_if(|(_, read_at)| read_at.elapsed() > MAX_AGE);
+        last.get_or_insert_with(|| (Arc::new(Self::read()), Instant::now())).0.clone()
+    }
+
+    pub(crate) fn contains(&self, canonical: &Path) -> bool {
+        self.0.contains_key(canonical)
+    }
+
+    /// Whether a file system other than tmpfs or hugetlbfs is mounted on `dir`. It is not the kubelet's, and may hang.
+    pub(crate) fn is_foreign(&self, dir: &Path) -> bool {
+        self.0.get(&resolve_parent(dir)).is_some_and(|kind| !matches!(&**kind, "tmpfs" | "hugetlbfs"))
+    }
 }
 
 /// Returns the type and the superblock options of the topmost mount at `dir`.

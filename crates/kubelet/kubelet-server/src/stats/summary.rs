@@ -79,7 +79,7 @@ fn runtime_usage(usage: &cri::v1::FilesystemUsage) -> DirectoryUsage {
     }
 }
 
-fn node_memory(now: Timestamp) -> Value {
+pub(crate) fn node_memory(now: Timestamp) -> Value {
     let [total, available, free, anonymous] = meminfo(["MemTotal", "MemAvailable", "MemFree", "AnonPages"]);
     let vmstat = std::fs::read_to_string("/proc/vmstat").unwrap_or_default();
     let count = |name| kernel::cgroup_field(&vmstat, name).map(|count| count as u64);
