@@ -412,8 +412,8 @@ fn add_member(host: &Host) -> anyhow::Result<()> {
     if files::read(paths::STORE_MEMBERS.as_ref())?.is_some() && !files::is_empty(paths::STORE) {
         return Ok(());
     }
-    // The store refuses a new member shortly after another one has joined.
-    members::write_initial_cluster(&retry(STEP_TIMEOUT / 4, || members::others(host.name())?.add(host))?, "existing")
+    // The store refuses a new member while another one joins, and shortly afterwards.
+    members::write_initial_cluster(&retry(STEP_TIMEOUT, || members::others(host.name())?.add(host))?, "existing")
 }
 
 fn start(units: &[&str]) -> anyhow::Result<()> {

@@ -1,10 +1,13 @@
 //! Bootstrap tokens, and how a host that has one comes to trust a cluster.
 //! https://kubernetes.io/docs/reference/setup-tools/kubeadm/kubeadm-join/#discovering-what-cluster-ca-to-trust
 
+use std::time::Duration;
+
 use anyhow::{Context, ensure};
 use client::kubeconfig::Kubeconfig;
 use host_setup::certs;
 use host_setup::rest::Api;
+use host_setup::system::retry;
 use jiff::{SignedDuration, Timestamp};
 use rand::seq::IndexedRandom as _;
 use serde_json::{Value, json};
@@ -16,6 +19,8 @@ use crate::{cluster_state, shared_keys};
 pub const CERTS_SECRET: &str = "kubeadm-certs";
 /// The lifetime of the uploaded certificates, as in upstream's kubeadm.
 const CERTS_TTL: SignedDuration = SignedDuration::from_hours(2);
+/// How long the controller manager may take to sign `cluster-info` with a new token.
+const SIGNATURE_TIMEOUT: Duration = Duration::from_secs(20);
 const GROUP: &str = "system:bootstrappers:kubeadm:default-node-token";
 const LETTERS: &[u8] = b"abcdefghijklmnopqrstuvwxyz0123456789";
 
@@ -79,10 +84,17 @@ impl Token {
         Ok(trusted)
     }
 
-    /// Verifies the cluster at `host:port`, and returns a kubeconfig that authenticates with this token.
-    pub fn discover(&self, endpoint: &str, pins: &[String]) -> anyhow::Result<Kubeconfig> {
+    /// Verifies the cluster at `host:port`, and returns a kubeconfig that authenticates with this token. It waits
+    /// up to `timeout` for a cluster that is still being created, but reports a wrong token or pin sooner.
+    pub fn discover(&self, endpoint: &str, pins: &[String], timeout: Duration) -> anyhow::Result<Kubeconfig> {
         let server = format!("https://{endpoint}");
-        let trusted = self.verify_cluster_info(&Api::anonymous(&server)?.get(CLUSTER_INFO)?, pins)?;
+        let api = Api::anonymous(&server)?;
+        if let Err(error) = api.get(CLUSTER_INFO) {
+            println!("[discovery] wait up to {} s for the cluster at {endpoint}: {error:#}", timeout.as_secs());
+            retry(timeout, || api.get(CLUSTER_INFO))?;
+        }
+        let trusted =
+            retry(timeout.min(SIGNATURE_TIMEOUT), || self.verify_cluster_info(&api.get(CLUSTER_INFO)?, pins))?;
         Kubeconfig::from_pem(server.parse()?, Some(trusted.as_bytes()), None)?.with_token(self.text())
     }
 

@@ -6,8 +6,8 @@ use std::time::Duration;
 use anyhow::{Context, ensure};
 use clap::Args;
 use client::kubeconfig::Kubeconfig;
+use host_setup::files;
 use host_setup::rest::{Api, SECRETS, has_condition};
-use host_setup::{files, system};
 
 use super::{NodeArgs, PhaseArgs, parse_phase, run_phases};
 use crate::cluster_state::{self, ClusterState};
@@ -146,8 +146,7 @@ impl Join {
             "token-based discovery requires --discovery-token-ca-cert-hash or \
              --discovery-token-unsafe-skip-ca-verification"
         );
-        system::retry(timeout, || token.discover(endpoint, pins))
-            .context("couldn't validate the identity of the API Server")
+        token.discover(endpoint, pins, timeout).context("couldn't validate the identity of the API Server")
     }
 
     /// Fills in the settings that no flag gives from the configuration file.

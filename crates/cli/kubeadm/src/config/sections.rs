@@ -316,7 +316,7 @@ section!(Timeouts {
     store_call: SignedDuration = SignedDuration::from_mins(2),
     /// The signature of a new token takes a while to appear in `cluster-info`.
     #[serde(deserialize_with = "gosyntax::duration::deserialize_signed")]
-    discovery: SignedDuration = SignedDuration::from_secs(20),
+    discovery: SignedDuration = SignedDuration::from_mins(5),
 } besides tls_bootstrap, upgrade_manifests);
 
 section!(
