@@ -287,7 +287,7 @@ needs_upgrade() {
     running="${current%-*}" staged="$(cat "$work/new/version")"
     if [ "$running" = "$staged" ]; then
         real="$(realpath "$releases")"
-        [ -L "$releases/left" ] || running_programs | grep -F "$real/" | grep -qvF "$real/$current/"
+        [ -L "$releases/left" ] || running_programs | grep -F "$real/" | grep -qvF "$real/$running-"
     else
         # A pre-release sorts before its release if it has a tilde.
         printf '%s\n' "$running" "$staged" | tr - '~' | sort -C -V ||

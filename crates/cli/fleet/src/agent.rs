@@ -173,6 +173,7 @@ impl Agent {
             Phase::Waiting if published.rollout.may_start(name) => {
                 tracing::info!(sequence = order.sequence, "starting this host's step");
                 (state.attempts, state.release_before) = (0, local::linked_release("current").unwrap_or_default());
+                state.is_rebooting = false;
                 state.set_phase(Phase::Running, "").and_then(|()| start_step())
             }
             _ => Ok(()),
@@ -189,7 +190,7 @@ impl Agent {
         let (next, own) = match installation.required_task(&order.action) {
             Ok(HostTask::Nothing) => (Phase::Done, None),
             Ok(HostTask::Apply { package, .. }) => (Phase::Waiting, package),
-            Ok(HostTask::Rollback { .. } | HostTask::Move { .. }) => (Phase::Waiting, None),
+            Ok(HostTask::Rollback { .. } | HostTask::Move { .. } | HostTask::Reboot { .. }) => (Phase::Waiting, None),
             Err(error) => return state.set_phase(Phase::Failed, &format!("{error:#}")),
         };
         // A control-plane node serves the packages of all hosts.

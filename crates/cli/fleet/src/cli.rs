@@ -1,6 +1,6 @@
 //! The commands of `kubeadm fleet`.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs::File;
 use std::num::NonZeroUsize;
 use std::path::{Path, PathBuf};
@@ -13,16 +13,18 @@ use gosyntax::duration::parse as duration;
 use host_setup::files::{self, PRIVATE};
 use host_setup::rest::Api;
 use host_setup::system::{self, systemctl};
+use host_setup::table;
 use jiff::{SignedDuration, Timestamp};
 use version_move::{VersionMove, choice};
 
 use crate::host::Host;
 use crate::local::{self, AGENT_UNIT, PACKAGES, State, TrustConfig};
+use crate::named_files::NamedFiles;
 use crate::order::{Order, RolloutAction, SigningKey, TrustAnchor};
 use crate::report::Phase;
 use crate::schedule::{Progress, Rollout};
 use crate::status::{self, Status};
-use crate::{agent, cluster, package, plan, step};
+use crate::{agent, cluster, drain, package, plan, step};
 
 /// The arguments of `kubeadm fleet`.
 #[derive(Debug, Args)]
@@ -57,6 +59,8 @@ enum Command {
         #[arg(long)]
         allow_downgrade: bool,
         #[command(flatten)]
+        drain: Drain,
+        #[command(flatten)]
         options: Options,
     },
     /// Undo the last `kubeadm fleet apply` on the hosts that it changed
@@ -64,6 +68,16 @@ enum Command {
         /// Undo the last apply that changed this host, although a later one was ordered
         #[arg(long)]
         earlier: bool,
+        #[command(flatten)]
+        drain: Drain,
+        #[command(flatten)]
+        options: Options,
+    },
+    /// Drain, reboot, check and uncordon all hosts: control-plane nodes one at a time, then workers in batches
+    Reboot {
+        /// Reboot only the hosts that have /run/reboot-required, or for which `dnf needs-restarting` asks for it
+        #[arg(long)]
+        if_required: bool,
         #[command(flatten)]
         options: Options,
     },
@@ -94,15 +108,19 @@ struct Key {
 }
 
 #[derive(Debug, Args)]
+struct Drain {
+    /// Drain each node first, respecting PodDisruptionBudgets; evicted pods lose their emptyDir data
+    #[arg(long)]
+    drain: bool,
+}
+
+#[derive(Debug, Args)]
 struct Options {
     #[command(flatten)]
     key: Key,
     /// Number of workers to change at the same time
     #[arg(long, default_value = "1")]
     batch_size: NonZeroUsize,
-    /// Drain each node first, respecting PodDisruptionBudgets; evicted pods lose their emptyDir data
-    #[arg(long)]
-    drain: bool,
     /// Time after which an unfinished drain stops the rollout
     #[arg(long, default_value = "10m", value_parser = duration)]
     drain_timeout: Duration,
@@ -123,6 +141,10 @@ struct Options {
     no_wait: bool,
     #[arg(skip)]
     allow_downgrade: bool,
+    #[arg(skip)]
+    drain: bool,
+    #[arg(skip)]
+    files: Option<NamedFiles>,
 }
 
 impl Fleet {
@@ -145,11 +167,18 @@ impl Fleet {
                 enable(&pin)
             }
             Command::Disable => disable(&*host),
-            Command::Apply { kubernetes_version: Some(version), options, .. } => move_to(&*host, &version, options),
-            Command::Apply { packages, config, allow_downgrade, options, .. } => {
-                apply(&*host, &packages, config.as_deref(), &Options { allow_downgrade, ..options })
+            Command::Apply { kubernetes_version: Some(version), drain: Drain { drain }, options, .. } => {
+                move_to(&*host, &version, Options { drain, ..options })
             }
-            Command::Rollback { earlier, options } => roll_back(&*host, earlier, &options),
+            Command::Apply { packages, config, allow_downgrade, drain: Drain { drain }, options, .. } => {
+                apply(&*host, &packages, config.as_deref(), Options { allow_downgrade, drain, ..options })
+            }
+            Command::Rollback { earlier, drain: Drain { drain }, options } => {
+                roll_back(&*host, earlier, &Options { drain, ..options })
+            }
+            Command::Reboot { if_required, options } => {
+                reboot(&*host, if_required, &Options { drain: true, ..options })
+            }
             Command::Status { wait: true } => status::follow_rollout(&*host, &TrustConfig::read()?.pin, None),
             Command::Status { wait: false } => {
                 let pin = TrustConfig::read()?.pin;
@@ -264,11 +293,11 @@ pub fn join_flag(api: &Api) -> String {
     trust.map(|trust| format!(" --fleet-pin {}", trust.pin)).unwrap_or_default()
 }
 
-fn apply(host: &dyn Host, paths: &[PathBuf], config: Option<&Path>, options: &Options) -> anyhow::Result<()> {
+fn apply(host: &dyn Host, paths: &[PathBuf], config: Option<&Path>, mut options: Options) -> anyhow::Result<()> {
     let trust = TrustConfig::read()?;
     let inspect = |path: &PathBuf| package::inspect(path).with_context(|| format!("cannot use {}", path.display()));
     let inspected = paths.iter().map(inspect).collect::<anyhow::Result<_>>()?;
-    let change = plan::build_change(inspected, config.map(files::text).transpose()?.as_deref())?;
+    let mut change = plan::build_change(inspected, config.map(files::text).transpose()?.as_deref())?;
     for (path, package) in paths.iter().zip(&change.packages) {
         println!("{}  {}", package.sha256, path.display());
     }
@@ -281,7 +310,41 @@ fn apply(host: &dyn Host, paths: &[PathBuf], config: Option<&Path>, options: &Op
         files::remove(file)?;
         print!("Changes on this host:\n{}", diff.context("invalid configuration")?);
     }
-    options.publish_order(host, &trust.pin, &Status::fetch(host, &trust.pin)?, RolloutAction::Apply(change), paths)
+    let status = Status::fetch(host, &trust.pin)?;
+    if let Some(config) = &change.config {
+        options.files = files_to_send(host, config, &status, &options.key)?;
+        change.files = options.files.as_ref().map(NamedFiles::digest);
+    }
+    options.publish_order(host, &trust.pin, &status, RolloutAction::Apply(change), paths)
+}
+
+/// Reads the files that a configuration's flags name, if there are any and the order can carry them.
+fn files_to_send(host: &dyn Host, config: &str, status: &Status, key: &Key) -> anyhow::Result<Option<NamedFiles>> {
+    let paths = host.shared_files(config).unwrap_or_else(|error| {
+        eprintln!("warning: this release cannot read the configuration, so it sends no files: {error:#}");
+        BTreeSet::new()
+    });
+    let names = Vec::from_iter(paths.iter().map(|path| path.to_string_lossy())).join(", ");
+    if paths.is_empty() {
+        return Ok(None);
+    }
+    if status.nodes.iter().flat_map(|node| &node.report).any(|report| report.installation.order_version == 0) {
+        eprintln!("warning: some hosts run an older release, so first copy these to all control-plane nodes: {names}");
+        return Ok(None);
+    }
+    println!("All control-plane nodes get these files from this host: {names}");
+    // A dry run needs no key.
+    NamedFiles::read(paths, key.read().map(|key| key.salt()).unwrap_or_default()).map(Some)
+}
+
+fn reboot(host: &dyn Host, if_required: bool, options: &Options) -> anyhow::Result<()> {
+    let pin = TrustConfig::read()?.pin;
+    let status = Status::fetch(host, &pin)?;
+    if status.nodes.iter().filter(|node| node.control_plane.is_some()).count() < 3 {
+        println!("With fewer than three control-plane nodes, the API is down while one of them reboots.");
+    }
+    println!("This command ends when this host reboots. To follow the rest, run `kubeadm fleet status --wait`.");
+    options.publish_order(host, &pin, &status, RolloutAction::Reboot { if_required }, &[])
 }
 
 /// Moves the cluster to a Kubernetes version in up to two rollouts, because no daemon may be newer than an API server.
@@ -390,10 +453,17 @@ impl Options {
             return Ok(());
         }
         println!(
-            "Control-plane nodes go one at a time, each after a backup, then workers {} at a time. {}",
+            "Control-plane nodes go one at a time, {}then workers {} at a time. {}",
+            if matches!(action, RolloutAction::Reboot { .. }) { "" } else { "each after a backup, " },
             self.batch_size,
             if self.drain { "Each node is drained first." } else { "Pods keep running." }
         );
+        if self.drain {
+            let pods = drain::immovable_pods(&host.connect(None)?, |node| plan.hosts.contains_key(node))?;
+            if !pods.is_empty() {
+                println!("\nThese pods cannot move:\n{}", table::render(["NODE", "POD", "REASON"], pods.into_iter()));
+            }
+        }
         if self.dry_run {
             if let Err(error) = self.key.read_trusted(pin) {
                 eprintln!("warning: the order could not be signed: {error:#}");
@@ -417,7 +487,9 @@ impl Options {
         for (path, package) in paths.iter().zip(order.packages()) {
             package::store(PACKAGES.as_ref(), package, File::open(path)?)?;
         }
-        let published = status.published.replace(&host.connect(None)?, &key.sign(&order), &Rollout::default());
+        let api = host.connect(None)?;
+        self.files.iter().try_for_each(|files| files.publish(&api)).context("cannot publish the files")?;
+        let published = status.published.replace(&api, &key.sign(&order), &Rollout::default());
         published.context("cannot publish the order")?;
         println!("The order is published, and continues without this command. See `kubeadm fleet status`.");
         if self.no_wait { Ok(()) } else { status::follow_rollout(host, pin, Some(order.sequence)) }

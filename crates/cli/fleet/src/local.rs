@@ -12,7 +12,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::json;
 
 use crate::order::{PackageFormat, Signed, TrustAnchor};
-use crate::report::{Applied, Installation, Phase};
+use crate::report::{Applied, Installation, ORDER_VERSION, Phase};
 
 pub(crate) const AGENT_UNIT: &str = "kube-fleet";
 pub(crate) const STEP_UNIT: &str = "kube-fleet-step";
@@ -73,6 +73,7 @@ impl TrustConfig {
             last_change: state.last_change.clone().filter(is_last),
             release,
             is_interrupted,
+            order_version: ORDER_VERSION,
             lacks_wireguard: *LACKS_WIREGUARD,
             kubernetes: version_move::host_state(),
         }
@@ -100,6 +101,8 @@ pub struct State {
     pub release_before: String,
     /// Whether the step cordoned the Node, and so must uncordon it.
     pub has_cordoned: bool,
+    /// Whether the step has asked systemd to reboot.
+    pub is_rebooting: bool,
     /// The ID of the last change that was ordered, and the last change that took effect on this host.
     pub ordered_change: Option<String>,
     pub last_change: Option<Applied>,

@@ -75,6 +75,11 @@ impl SigningKey {
         format!("{cluster}:{}", hex::encode(self.0.public_key())).parse().map_err(anyhow::Error::msg)
     }
 
+    /// Returns a constant that only the key's holder can compute.
+    pub fn salt(&self) -> String {
+        hex::encode(self.0.sign(b"coxswain fleet salt v1"))
+    }
+
     pub fn sign(&self, order: &Order) -> Signed {
         let text = json!(order).to_string();
         Signed { signature: hex::encode(self.0.sign(format!("{SIGNATURE_CONTEXT}{text}").as_bytes())), text }
@@ -130,7 +135,7 @@ impl Order {
     pub(crate) fn packages(&self) -> &[Package] {
         match &self.action {
             RolloutAction::Apply(change) => &change.packages,
-            RolloutAction::Rollback { .. } | RolloutAction::Move { .. } | RolloutAction::Cancel => &[],
+            _ => &[],
         }
     }
 }
@@ -156,6 +161,11 @@ pub enum RolloutAction {
     Move {
         to: String,
     },
+    /// Reboots each host, or only those whose operating system asks for it.
+    #[serde(rename_all = "camelCase")]
+    Reboot {
+        if_required: bool,
+    },
     /// Stops the rollout by replacing earlier orders, and changes no host.
     Cancel,
 }
@@ -168,12 +178,16 @@ pub struct ReleaseChange {
     pub packages: Vec<Package>,
     /// The file for `kubeadm upgrade apply --config`. Without one, each host keeps its settings.
     pub config: Option<String>,
+    /// The digest of the files that the configuration's flags name. See [`crate::named_files`].
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub files: Option<String>,
 }
 
 impl ReleaseChange {
     /// Returns an ID that stays the same if a stopped rollout is ordered again, so one rollback undoes it on all hosts.
     pub fn id(&self) -> String {
-        hex::encode(&digest(&SHA256, json!([self.version, self.config]).to_string().as_bytes()).as_ref()[..8])
+        let text = json!([self.version, self.config]).to_string() + self.files.as_deref().unwrap_or_default();
+        hex::encode(&digest(&SHA256, text.as_bytes()).as_ref()[..8])
     }
 }
 

@@ -108,6 +108,8 @@ fn describe(work: &HostTask<'_>) -> String {
     match work {
         HostTask::Nothing => "nothing to do".to_owned(),
         HostTask::Move { to } => format!("move to Kubernetes {to}"),
+        HostTask::Reboot { if_required: false } => "reboot".to_owned(),
+        HostTask::Reboot { if_required: true } => "reboot if its operating system asks for it".to_owned(),
         HostTask::Rollback { to } => format!("roll back to {to}"),
         HostTask::Apply { package, version, config } => {
             let settings = if config.is_some() { " with the new configuration" } else { "" };

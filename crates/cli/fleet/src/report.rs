@@ -5,6 +5,9 @@ use serde::{Deserialize, Serialize};
 
 use crate::order::{Package, PackageFormat, RolloutAction, TrustAnchor};
 
+/// The version of the order format that this release understands. Version 1 adds reboots and named files.
+pub const ORDER_VERSION: u32 = 1;
+
 /// Only the host itself can write its report. Unknown fields are ignored, because hosts run different releases.
 #[derive(Clone, Debug, Default, PartialEq, Deserialize, Serialize)]
 #[serde(rename_all = "camelCase", default)]
@@ -51,6 +54,8 @@ pub struct Installation {
     pub lacks_wireguard: bool,
     /// See [`version_move::host_state`]. It is empty in releases that have only one version.
     pub kubernetes: String,
+    /// The agent's [`ORDER_VERSION`].
+    pub order_version: u32,
     /// The ordered change that `kubeadm upgrade rollback` would undo.
     pub last_change: Option<Applied>,
 }
@@ -78,6 +83,9 @@ pub enum HostTask<'a> {
     Move {
         to: &'a str,
     },
+    Reboot {
+        if_required: bool,
+    },
 }
 
 impl Installation {
@@ -96,6 +104,11 @@ impl Installation {
                 let is_running = self.release.rsplit_once('-').is_some_and(|(it, _)| it == self.package_version);
                 ensure!(is_running && !self.is_interrupted, "it does not run its installed package: upgrade it first");
                 return Ok(HostTask::Move { to });
+            }
+            RolloutAction::Reboot { if_required } => {
+                ensure!(self.order_version >= 1, "it runs an older release: upgrade it first");
+                ensure!(!self.is_interrupted, "its upgrade or rollback was interrupted: finish that first");
+                return Ok(HostTask::Reboot { if_required: *if_required });
             }
             RolloutAction::Cancel => return Ok(HostTask::Nothing),
         };
@@ -151,7 +164,7 @@ pub mod tests {
             size: 1,
         };
         let packages = vec![tarball("amd64"), tarball("arm64")];
-        RolloutAction::Apply(ReleaseChange { version: Some(version.into()), packages, config: None })
+        RolloutAction::Apply(ReleaseChange { version: Some(version.into()), packages, ..ReleaseChange::default() })
     }
 
     #[test]
@@ -198,5 +211,13 @@ pub mod tests {
         );
         assert_eq!(host.required_task(&RolloutAction::Rollback { change: "b".into() })?, HostTask::Nothing);
         Ok(())
+    }
+
+    #[test]
+    fn a_host_reboots_unless_it_is_too_old_or_between_two_releases() {
+        for (order_version, is_interrupted, expected) in [(1, false, true), (0, false, false), (1, true, false)] {
+            let host = Installation { order_version, is_interrupted, ..Installation::default() };
+            assert_eq!(host.required_task(&RolloutAction::Reboot { if_required: false }).is_ok(), expected);
+        }
     }
 }

@@ -54,6 +54,7 @@ impl Status {
             }
             RolloutAction::Rollback { .. } => "The rollback".to_owned(),
             RolloutAction::Move { to } => format!("This pass of the move to Kubernetes {to}"),
+            RolloutAction::Reboot { .. } => "The reboot".to_owned(),
             RolloutAction::Cancel => "The last order".to_owned(),
         };
         match progress {

@@ -3,7 +3,7 @@
 //! It verifies the signature and the digest again, and can be repeated after an interruption at any point.
 
 use std::fs::File;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
 
@@ -16,9 +16,10 @@ use jiff::Timestamp;
 use crate::cluster::Published;
 use crate::host::Host;
 use crate::local::{self, PACKAGES, State, TrustConfig};
+use crate::named_files::{self, NamedFiles};
 use crate::order::{Order, Package, PackageFormat, RolloutAction};
 use crate::report::{Applied, HostTask, Installation, Phase};
-use crate::{drain, package};
+use crate::{drain, package, reboot};
 
 const WORK_DIR: &str = "/opt/coxswain/fleet/step";
 const ROLLBACK_BACKUP: &str = "/var/lib/kubeadm/snapshots/before-rollback.tar";
@@ -26,7 +27,7 @@ const ROLLBACK_BACKUP: &str = "/var/lib/kubeadm/snapshots/before-rollback.tar";
 const MAX_ATTEMPTS: u32 = 3;
 const MAX_MESSAGE_CHARS: usize = 500;
 const RETRY_DELAY: Duration = Duration::from_secs(2);
-const UNCORDON_TIMEOUT: Duration = Duration::from_secs(120);
+const API_TIMEOUT: Duration = Duration::from_secs(120);
 
 #[derive(Debug, thiserror::Error)]
 #[error("the rollout was stopped, cancelled or has expired")]
@@ -45,12 +46,12 @@ pub fn run(host: &dyn Host) -> anyhow::Result<()> {
     step.set_message("starting")?;
     let outcome = step.execute_order();
     let cleaned = step.clean_up();
-    match outcome.and(cleaned) {
-        Ok(()) => {
+    match outcome.and_then(|result| cleaned.map(|()| result)) {
+        Ok(result) => {
             if host.api_server().is_none() {
                 package::prune(PACKAGES.as_ref(), &[]).unwrap_or_else(|error| eprintln!("warning: {error:#}"));
             }
-            step.state.set_phase(Phase::Done, "")
+            step.state.set_phase(Phase::Done, result)
         }
         Err(error) if error.is::<RolloutWithdrawn>() => step.state.set_phase(Phase::Waiting, ""),
         Err(error) => {
@@ -77,7 +78,8 @@ impl HostUpgrade<'_> {
         self.state.set_phase(Phase::Running, &message)
     }
 
-    fn execute_order(&mut self) -> anyhow::Result<()> {
+    /// Returns the message for the host's report.
+    fn execute_order(&mut self) -> anyhow::Result<&'static str> {
         ensure!(self.state.attempts <= MAX_ATTEMPTS, "the step was interrupted {MAX_ATTEMPTS} times");
         let signed = self.state.order.as_ref().context("no order was accepted")?;
         let order = signed.verify(&self.trust.pin, self.state.sequence).context("refused the order")?;
@@ -92,11 +94,13 @@ impl HostUpgrade<'_> {
             && (installation.is_interrupted || installation.release != self.state.release_before);
         installation.is_interrupted |= has_begun;
         let work = installation.required_task(&order.action)?;
-        if work == HostTask::Nothing {
-            return Ok(());
+        match work {
+            HostTask::Nothing => return Ok(""),
+            HostTask::Reboot { if_required } => return self.reboot(&order, if_required),
+            _ => {}
         }
         if !has_begun {
-            self.wait(&order, Duration::MAX, "waiting for the store", &|step, _| step.host.check_store())?;
+            self.wait_for_store(&order)?;
             self.drain(&order)?;
         }
         files::remove(WORK_DIR).and_then(|()| files::private_dir(WORK_DIR.as_ref()))?;
@@ -105,11 +109,15 @@ impl HostUpgrade<'_> {
             self.install(package)?;
         }
         if !has_begun {
-            self.wait(&order, Duration::MAX, "waiting for the store", &|step, _| step.host.check_store())?;
+            self.wait_for_store(&order)?;
         }
-        match (work, &order.action) {
+        let outcome = match (work, &order.action) {
             (HostTask::Apply { version, config, .. }, RolloutAction::Apply(change)) => {
-                let outcome = self.apply(version, config);
+                let digest = change.files.as_ref().filter(|_| !has_begun && self.host.api_server().is_some());
+                let fetch =
+                    |digest: &String| retry(API_TIMEOUT, || NamedFiles::fetch(&self.host.connect(None)?, digest));
+                let named = digest.map(fetch).transpose()?;
+                let outcome = self.apply(version, config, named.as_ref());
                 self.record_change(change.id());
                 outcome
             }
@@ -125,7 +133,32 @@ impl HostUpgrade<'_> {
                 self.kubeadm(&["upgrade", "apply", &format!("v{to}"), "--yes", "--ignore-stored-config"])
             }
             _ => Ok(()),
+        };
+        outcome.map(|()| "")
+    }
+
+    /// Runs twice: the shutdown ends the first attempt, and the agent starts the second after the boot.
+    fn reboot(&mut self, order: &Order, if_required: bool) -> anyhow::Result<&'static str> {
+        if !self.state.is_rebooting {
+            if if_required && !reboot::is_required()? {
+                return Ok("no reboot was required");
+            }
+            self.wait_for_store(order)?;
+            self.drain(order)?;
+            self.wait_for_store(order)?;
+            reboot::mark_this_boot()?;
+            self.state.is_rebooting = true;
+            self.set_message("rebooting")?;
         }
+        reboot::once(order.host_timeout.unsigned_abs())?;
+        self.set_message("checking")?;
+        // A host that comes back unhealthy stays cordoned.
+        self.host.await_healthy().inspect_err(|_| self.state.has_cordoned = false)?;
+        Ok("rebooted")
+    }
+
+    fn wait_for_store(&mut self, order: &Order) -> anyhow::Result<()> {
+        self.wait(order, Duration::MAX, "waiting for the store", &|step, _| step.host.check_store())
     }
 
     /// Repeats `attempt` until it succeeds or `limit` has passed, as long as the rollout lets this host proceed.
@@ -187,7 +220,7 @@ impl HostUpgrade<'_> {
         }
     }
 
-    fn apply(&mut self, version: &str, config: Option<&str>) -> anyhow::Result<()> {
+    fn apply(&mut self, version: &str, config: Option<&str>, named: Option<&NamedFiles>) -> anyhow::Result<()> {
         let installed = self.installation().package_version;
         ensure!(installed == version, "version {installed} is installed instead of {version}");
         self.set_message(&format!("restarting with {version}"))?;
@@ -196,8 +229,11 @@ impl HostUpgrade<'_> {
             files::write(file.as_ref(), config, PRIVATE)?;
             args.extend(["--config", &file]);
         }
-        let Err(error) = self.kubeadm(&args) else { return Ok(()) };
-        // kubeadm undoes its own failures, but not an upgrade that a power cut interrupted.
+        let mut replaced = Vec::<PathBuf>::new();
+        let installed = named.map_or(Ok(()), |named| named.install(&mut replaced));
+        let Err(error) = installed.and_then(|()| self.kubeadm(&args)) else { return Ok(()) };
+        named_files::restore(&replaced)?;
+        // kubeadm undoes its own failures, except after a power cut, or if a replaced file was the cause.
         if !self.installation().is_interrupted {
             return Err(error);
         }
@@ -223,7 +259,7 @@ impl HostUpgrade<'_> {
     /// A host that is left between two releases stays cordoned.
     fn clean_up(&mut self) -> anyhow::Result<()> {
         if self.state.has_cordoned && !self.installation().is_interrupted {
-            retry(UNCORDON_TIMEOUT, || drain::set_cordoned(&self.host.connect(None)?, self.host.node_name(), false))
+            retry(API_TIMEOUT, || drain::set_cordoned(&self.host.connect(None)?, self.host.node_name(), false))
                 .context("cannot uncordon the node")?;
             self.state.has_cordoned = false;
         }

@@ -92,6 +92,23 @@ impl Daemon {
         if self.port == 0 { host.address().port() } else { self.port }
     }
 
+    /// Returns the user's flags.
+    pub fn extra_args<'a>(&self, host: &'a Host) -> &'a [Arg] {
+        (self.flags)(host).1
+    }
+
+    /// The file of a release that has the checksums of the files that [`Self::extra_args`] name.
+    pub fn checksum_file(&self) -> String {
+        format!("{}.sha256", self.name)
+    }
+
+    /// Returns the names of the files of a release that affect the daemon.
+    pub fn inputs(&self) -> Vec<String> {
+        let configuration =
+            if self.program() == "kubeadm" { "host.json".to_owned() } else { format!("{}.yaml", self.name) };
+        vec![format!("{}.env", self.name), configuration, self.checksum_file()]
+    }
+
     /// The unit's `EnvironmentFile`.
     fn environment(&self, host: &Host) -> anyhow::Result<String> {
         let added: &[Arg] = match self.name {
@@ -139,7 +156,7 @@ fn flag(Arg { name, value }: &Arg) -> String {
 /// Returns the user's settings that can depend on the Kubernetes version.
 pub fn version_sensitive_settings(host: &Host) -> version_move::DaemonSettings {
     let added =
-        |name: &str| of(host).filter(|it| it.name == name).flat_map(|it| (it.flags)(host).1).map(flag).collect();
+        |name: &str| of(host).filter(|it| it.name == name).flat_map(|it| it.extra_args(host)).map(flag).collect();
     version_move::DaemonSettings::new(added, host.kubelet.clone())
 }
 
@@ -412,5 +429,19 @@ mod tests {
             let files = release_files(&host).expect("valid");
             assert_eq!(files["kube-podnet.env"].contains("--mode=vxlan"), is_vxlan, "{podnet}");
         }
+    }
+
+    #[test]
+    fn a_setting_changes_the_inputs_of_only_its_daemon_and_of_kube_certs() -> anyhow::Result<()> {
+        let (before, mut changed) = (release_files(&host(true))?, [host(true), host(true), host(true)]);
+        changed[0].cluster.scheduler.extra_args.push(Arg { name: "v".into(), value: "4".into() });
+        changed[1].kubelet["maxPods"] = 77.into();
+        changed[2].proxy = json!({"mode": "nftables"});
+        for (host, expected) in changed.iter().zip(["kube-scheduler", "kubelet", "kube-proxy"]) {
+            let after = release_files(host)?;
+            let differs = |daemon: &&Daemon| daemon.inputs().iter().any(|name| before.get(name) != after.get(name));
+            assert_eq!(Vec::from_iter(of(host).filter(differs).map(|daemon| daemon.name)), [CERTS_UNIT, expected]);
+        }
+        Ok(())
     }
 }

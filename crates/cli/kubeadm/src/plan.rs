@@ -217,8 +217,8 @@ impl Plan {
             .import_images("install")
     }
 
-    /// Switches to an installed release. Each daemon is restarted once the previous one is serving.
-    pub fn switch_release(host: &Host, to: &str, issues_certificates: bool) -> Self {
+    /// Switches to an installed release. Each unit of `restarts` is restarted once the previous one is serving.
+    pub fn switch_release(host: &Host, to: &str, restarts: &[&'static str], issues_certificates: bool) -> Self {
         // kube-certs starts even if it cannot issue the certificates that a new configuration needs.
         let issued = (host.is_control_plane && issues_certificates).then_some(Step::Certificates(None));
         let plan =
@@ -226,7 +226,7 @@ impl Plan {
         let (wanted, mut off) = (daemons::names(host), daemons::all());
         off.retain(|name| !wanted.contains(name));
         let plan = plan.then("switch", (!off.is_empty()).then_some(Step::Disable(off))).pod_network("switch", host);
-        plan.restart(&wanted).then("restart", [Step::Start(wanted), Step::AwaitNode]).then("restart", issued)
+        plan.restart(restarts).then("restart", [Step::Start(wanted), Step::AwaitNode]).then("restart", issued)
     }
 
     pub fn restart(self, units: &[&'static str]) -> Self {
@@ -311,7 +311,7 @@ mod tests {
         let grant = ValidatedToken::new(&asked, jiff::Timestamp::UNIX_EPOCH).expect("valid");
         Plan::default().init(
             host,
-            Release::new(host, "/x".into(), "1").expect("a release"),
+            Release::new(host, "/x".into(), "1", Default::default()).expect("a release"),
             vec![grant],
             Some("sesame".into()),
         )

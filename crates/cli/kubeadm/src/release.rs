@@ -10,11 +10,13 @@ use std::path::{Path, PathBuf};
 use anyhow::Context;
 use host_setup::files::{self, PRIVATE};
 use host_setup::system;
+use ring::digest::{SHA256, digest};
 
 use self::state::{ReleaseLinks, UpgradeState};
 use crate::config::Host;
-use crate::daemons;
+use crate::daemons::{self, Daemon};
 use crate::paths::{CURRENT, PREVIOUS, RELEASES, UPGRADE_ORIGIN_LINK};
+use crate::user_files;
 
 #[derive(Clone, Debug)]
 pub struct Release {
@@ -27,26 +29,38 @@ pub struct Release {
 }
 
 impl Release {
-    /// The release of the installed package. It is the current release if it has the same version and files.
+    /// The release of the installed package, for setting up a host. Its name does not depend on the user's files, so a
+    /// failed `init` can be repeated after one of them is corrected.
     pub fn of(host: &Host) -> anyhow::Result<Self> {
+        let mut release = Self::with_files(host, BTreeMap::new())?;
+        release.files.extend(checksums(host)?);
+        Ok(release)
+    }
+
+    /// The release of the installed package. An edit to a file that a flag names also makes it a new release.
+    pub fn for_upgrade(host: &Host) -> anyhow::Result<Self> {
+        Self::with_files(host, checksums(host)?)
+    }
+
+    /// Returns the current release if that has the same version and files.
+    fn with_files(host: &Host, added: BTreeMap<String, String>) -> anyhow::Result<Self> {
         let from =
             std::env::current_exe()?.parent().context("cannot find the directory of the kubeadm binary")?.to_owned();
         let version = files::text(from.join("version"))
             .context("this kubeadm binary was not installed from the coxswain package (build one with hack/package)")?;
-        let release = Self::new(host, from, version.trim())?;
+        let release = Self::new(host, from, version.trim(), added)?;
         // An address or version change rewrites the files of a release, so its name no longer has their digest.
-        let has_version = |name: &String| name.rsplit_once('-').is_some_and(|(own, _)| own == version.trim());
-        Ok(match target_of(CURRENT).filter(has_version) {
+        Ok(match target_of(CURRENT).filter(|name| version_of(name) == version.trim()) {
             Some(name) if release.changes().is_empty() => Self { name, ..release },
             _ => release,
         })
     }
 
-    pub fn new(host: &Host, from: PathBuf, version: &str) -> anyhow::Result<Self> {
-        let files = daemons::release_files(host)?;
-        let digest = ring::digest::digest(&ring::digest::SHA256, format!("{files:?}").as_bytes());
+    pub fn new(host: &Host, from: PathBuf, version: &str, mut files: BTreeMap<String, String>) -> anyhow::Result<Self> {
+        files.extend(daemons::release_files(host)?);
+        let digest = digest(&SHA256, format!("{files:?}").as_bytes());
         let name = format!("{version}-{}", hex::encode(&digest.as_ref()[..4]));
-        Ok(Self { name, from, programs: daemons::of(host).map(daemons::Daemon::program).collect(), files })
+        Ok(Self { name, from, programs: daemons::of(host).map(Daemon::program).collect(), files })
     }
 
     pub fn path(&self) -> PathBuf {
@@ -100,6 +114,43 @@ impl Release {
     }
 }
 
+/// Returns the checksum files of the daemons whose flags name files of the user.
+fn checksums(host: &Host) -> anyhow::Result<BTreeMap<String, String>> {
+    let mut all = BTreeMap::<String, String>::new();
+    for daemon in daemons::of(host) {
+        for path in user_files::shared_files(host, daemon.extra_args(host)) {
+            let contents = fs::read(&path).with_context(|| format!("cannot read {}", path.display()))?;
+            let line = format!("{}  {}\n", hex::encode(digest(&SHA256, &contents)), path.display());
+            all.entry(daemon.checksum_file()).or_default().push_str(&line);
+        }
+    }
+    Ok(all)
+}
+
+/// Returns the version in the name of a release.
+pub fn version_of(name: &str) -> &str {
+    name.rsplit_once('-').unwrap_or_default().0
+}
+
+/// Returns the release that a unit was started from. It stays there while later releases do not affect it.
+fn running_release(unit: &str) -> Option<String> {
+    system::running_directory(unit, RELEASES.as_ref())
+}
+
+/// Whether a daemon has the same program and settings in two releases.
+fn is_unaffected(daemon: &Daemon, from: &str, to: &str) -> bool {
+    let inputs = |release: &str| {
+        Vec::from_iter(daemon.inputs().iter().map(|name| fs::read(Path::new(RELEASES).join(release).join(name)).ok()))
+    };
+    version_of(from) == version_of(to) && inputs(from) == inputs(to)
+}
+
+/// Returns the units that must restart for the host to run the release `to`: all, unless that is installed.
+pub fn outdated_units(host: &Host, to: &str) -> Vec<&'static str> {
+    let is_outdated = |it: &&Daemon| running_release(it.name).is_none_or(|from| !is_unaffected(it, &from, to));
+    daemons::of(host).filter(is_outdated).map(|daemon| daemon.name).collect()
+}
+
 /// Returns the name of the release that a symlink points to.
 fn target_of(link: &str) -> Option<String> {
     Some(fs::read_link(link).ok()?.to_str()?.to_owned())
@@ -113,8 +164,8 @@ pub fn current() -> anyhow::Result<String> {
 pub fn state(now: &Host) -> anyhow::Result<UpgradeState> {
     let links =
         ReleaseLinks { current: current()?, previous: target_of(PREVIOUS), origin: target_of(UPGRADE_ORIGIN_LINK) };
-    let mut running = daemons::of(now).filter_map(|daemon| system::running_directory(daemon.name, RELEASES.as_ref()));
-    let stale = running.find(|name| *name != links.current).map(|name| (name.clone(), host(&name).is_ok()));
+    let outdated = |it: &Daemon| running_release(it.name).filter(|from| !is_unaffected(it, from, &links.current));
+    let stale = daemons::of(now).find_map(outdated).map(|name| (name.clone(), host(&name).is_ok()));
     Ok(UpgradeState::of(links, stale))
 }
 
@@ -157,9 +208,10 @@ fn is_release(path: &Path) -> bool {
     digest.len() == 8 && digest.bytes().all(|byte| byte.is_ascii_hexdigit()) && path.join("kubelet.env").exists()
 }
 
-/// Removes the releases that no link leads to. Other directories are left alone.
+/// Removes the releases that no link leads to and no daemon runs. Other directories are left alone.
 pub fn prune() -> anyhow::Result<()> {
-    let kept = [target_of(CURRENT), target_of(PREVIOUS)];
+    let mut kept = vec![target_of(CURRENT), target_of(PREVIOUS)];
+    kept.extend(daemons::all().into_iter().map(running_release));
     for entry in fs::read_dir(RELEASES)? {
         let entry = entry?;
         if entry.file_type()?.is_dir()

@@ -10,13 +10,21 @@ use crate::paths::{PREVIOUS, RELEASES, UPGRADE_ORIGIN_LINK};
 use crate::plan::Plan;
 use crate::release::state::{Action, Transition, TransitionEnd, UpgradeState};
 use crate::step::Step;
-use crate::{cluster_state, release, rollback};
+use crate::{cluster_state, daemons, release, rollback};
 
 /// Moves the host to `new`, the installed target of `transition`. If a daemon does not become ready, it moves back.
-pub fn apply(transition: &Transition, new: &Host, timeouts: &Timeouts, dry_run: bool) -> anyhow::Result<()> {
+///
+/// With `restarts_all`, daemons whose program and settings stay the same are restarted too.
+pub fn apply(
+    transition: &Transition,
+    new: &Host,
+    restarts_all: bool,
+    timeouts: &Timeouts,
+    dry_run: bool,
+) -> anyhow::Result<()> {
     let old = Host { kubernetes_versions: new.kubernetes_versions, ..release::host(&transition.from)? };
     let issues_certificates = transition.from != transition.to;
-    let runner = Runner { transition, old: Some(&old), new, issues_certificates, timeouts, dry_run };
+    let runner = Runner { transition, old: Some(&old), new, restarts_all, issues_certificates, timeouts, dry_run };
     if let Err(error) = runner.run(&transition.switch) {
         let advice = "Run `kubeadm upgrade rollback` to return to the previous release";
         ensure!(!transition.undo.is_empty(), "{error:#}\n{advice}");
@@ -44,7 +52,15 @@ pub fn roll_back(now: &Host, state: &UpgradeState, dry_run: bool, has_preflight:
     }
     // The release that the host moves away from may be unreadable, which must not prevent the rollback.
     let (old, timeouts) = (release::host(from).ok(), &Timeouts::default());
-    let runner = Runner { transition, old: old.as_ref(), new: &target, issues_certificates: false, timeouts, dry_run };
+    let runner = Runner {
+        transition,
+        old: old.as_ref(),
+        new: &target,
+        restarts_all: false,
+        issues_certificates: false,
+        timeouts,
+        dry_run,
+    };
     runner.run(&transition.switch).with_context(|| {
         format!(
             "rollback is incomplete, and some components still run {from}: roll back the other control-plane nodes, \
@@ -62,6 +78,7 @@ struct Runner<'a> {
     old: Option<&'a Host>,
     /// The host as the release `to` configures it.
     new: &'a Host,
+    restarts_all: bool,
     issues_certificates: bool,
     timeouts: &'a Timeouts,
     dry_run: bool,
@@ -76,9 +93,13 @@ impl Runner<'_> {
         let Self { transition: Transition { from, to, .. }, new, .. } = *self;
         let old = || self.old.with_context(|| format!("cannot read release {from}"));
         let run = |plan: Plan, host: &Host| plan.run_with_timeouts(self.timeouts, host, self.dry_run);
+        let switch = |host: &Host, name: &str, issues_certificates: bool| {
+            let restarts = if self.restarts_all { daemons::names(host) } else { release::outdated_units(host, name) };
+            run(Plan::switch_release(host, name, &restarts, issues_certificates), host)
+        };
         match action {
-            Action::Switch(TransitionEnd::To) => run(Plan::switch_release(new, to, self.issues_certificates), new),
-            Action::Switch(TransitionEnd::From) => run(Plan::switch_release(old()?, from, false), old()?),
+            Action::Switch(TransitionEnd::To) => switch(new, to, self.issues_certificates),
+            Action::Switch(TransitionEnd::From) => switch(old()?, from, false),
             Action::StopEncrypting => run(Plan::remove_wireguard_routes(new, old()?), old()?),
             Action::Retire => run(self.old.map(|old| Plan::remove_old_networking(old, new)).unwrap_or_default(), new),
             Action::RevertConfig => run(Plan::revert_config(new, from), new),

@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 
 use anyhow::Context as _;
 
-use crate::config::{Host, Servers};
+use crate::config::{Arg, Host, Servers};
 use crate::deferred;
 use crate::paths::{self, ETC, PKI};
 
@@ -25,9 +25,25 @@ const EXCLUDED_DIRS: [&str; 11] = [
     paths::STORE,
 ];
 
+/// Flags with these words name logs, files of one host, or keys whose replacement could make stored data unreadable.
+const UNSHARED_FLAGS: [&str; 6] = ["log-", "cert", "key", "kubeconfig", "encryption", "crl"];
+
+/// Resolves a file's directory, because symlinked directories give our files other names.
+fn real(path: &Path) -> Option<PathBuf> {
+    Some(path.parent()?.canonicalize().ok()?.join(path.file_name()?))
+}
+
+/// Returns the files that flags name and that all control-plane nodes need alike, such as an audit policy.
+pub fn shared_files(host: &Host, args: &[Arg]) -> Vec<PathBuf> {
+    let ours = BTreeSet::from_iter(managed_files(host).iter().filter_map(|path| real(path)));
+    let shared = args.iter().filter(|arg| !UNSHARED_FLAGS.iter().any(|word| arg.name.contains(word)));
+    let paths = shared.map(|arg| PathBuf::from(&arg.value)).filter(|path| path.is_absolute() && path.is_file());
+    // Releases, packages and the kernel have files of their own.
+    let is_installed = |path: &Path| EXCLUDED_DIRS.iter().chain(&["/usr"]).any(|dir| path.starts_with(dir));
+    paths.filter(|path| !is_installed(path) && real(path).is_some_and(|path| !ours.contains(&path))).collect()
+}
+
 pub fn list_user_files(host: &Host) -> anyhow::Result<BTreeSet<PathBuf>> {
-    // Symlinked directories give our files other names.
-    let real = |path: &Path| Some(path.parent()?.canonicalize().ok()?.join(path.file_name()?));
     let ours = BTreeSet::from_iter(managed_files(host).iter().filter_map(|path| real(path)));
     let logs = Vec::from_iter(paths_in_extra_args(host, true).iter().filter_map(|path| real(path)));
     let is_users = |path: &PathBuf| {
@@ -92,7 +108,6 @@ fn managed_files(host: &Host) -> BTreeSet<PathBuf> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::config::Arg;
 
     #[test]
     fn flags_name_files_in_lists_and_no_logs() {
@@ -118,6 +133,21 @@ mod tests {
         }
         let found = BTreeSet::from_iter(files_below(&etc, &[])?);
         assert_eq!(found, ["linked/own", "manifests/pod.yaml"].map(|name| etc.join(name)).into());
+        Ok(())
+    }
+
+    #[test]
+    fn policies_are_shared_but_keys_logs_and_missing_files_are_not() -> anyhow::Result<()> {
+        let (file, host) = (tempfile::NamedTempFile::new()?, crate::config::tests::host(true));
+        let is_shared = |name: &str, path: &Path| {
+            !shared_files(&host, &[Arg { name: name.into(), value: path.display().to_string() }]).is_empty()
+        };
+        for name in ["audit-policy-file", "config", "oidc-ca-file", "authentication-config"] {
+            assert!(is_shared(name, file.path()) && !is_shared(name, "/missing".as_ref()), "{name}");
+        }
+        for name in ["audit-log-path", "tls-cert-file", "tls-private-key-file", "encryption-provider-config"] {
+            assert!(!is_shared(name, file.path()), "{name}");
+        }
         Ok(())
     }
 }

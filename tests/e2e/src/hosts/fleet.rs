@@ -47,7 +47,7 @@ fn run(command: &mut Command) -> anyhow::Result<()> {
 /// Writes the tarball and the .deb of this build, in which the `broken` programs exit at once.
 ///
 /// Every host keeps several copies of a package, so both are compressed, and lack the programs that no node runs.
-fn package(h: &Hosts, version: &str, broken: &[&str]) -> anyhow::Result<()> {
+pub fn package(h: &Hosts, version: &str, broken: &[&str]) -> anyhow::Result<()> {
     let programs = tempfile::tempdir()?;
     for entry in std::fs::read_dir(h.cluster.bin())? {
         let entry = entry?;
@@ -110,12 +110,12 @@ fn without_disruption(h: &Hosts, work: impl FnOnce() -> anyhow::Result<()>) -> a
 }
 
 /// Waits until a line of `kubeadm fleet status` matches.
-fn shows(h: &Hosts, pattern: &str) -> anyhow::Result<String> {
+pub fn shows(h: &Hosts, pattern: &str) -> anyhow::Result<String> {
     let script = format!("sleep 1; status=$({STATUS}); echo \"$status\"; grep -qE '{pattern}' <<<\"$status\"");
     eventually(10 * PATIENCE, || h.sh(CP, &script))
 }
 
-fn completes(h: &Hosts) -> anyhow::Result<()> {
+pub fn completes(h: &Hosts) -> anyhow::Result<()> {
     contains(&shows(h, "is complete|has stopped")?, &["is complete"])
 }
 

@@ -14,7 +14,7 @@ use super::emulator;
 use crate::cluster::{Background, Cluster, PATIENCE, eventually};
 
 pub const NAMES: [&str; 5] = ["cp-1", "cp-2", "cp-3", "node-1", "node-2"];
-const GATEWAY: &str = "172.31.0.1";
+pub const GATEWAY: &str = "172.31.0.1";
 
 /// What IPv6 addresses begin with.
 const PREFIX: &str = "fd00:31::";
@@ -43,7 +43,7 @@ fn shell(mut command: Command, script: &str) -> anyhow::Result<String> {
     output(command.args(["-euo", "pipefail", "-c", &format!("exec 2>&1\n{script}")]), script)
 }
 
-fn outside(script: &str) -> anyhow::Result<String> {
+pub fn outside(script: &str) -> anyhow::Result<String> {
     shell(Command::new("bash"), script)
 }
 
@@ -180,6 +180,11 @@ impl Hosts {
         self.call(&["power-off", host])?;
         child.wait()?;
         Ok(())
+    }
+
+    /// Whether a host that is on has powered itself off, or has asked for a reboot.
+    pub fn has_shut_down(&self, host: &str) -> bool {
+        self.running.lock().get_mut(host).is_some_and(|child| matches!(child.try_wait(), Ok(Some(_))))
     }
 
     /// Deletes the files of a host that is off.

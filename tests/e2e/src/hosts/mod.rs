@@ -38,6 +38,7 @@ mod secrecy;
 mod selinux;
 mod shutdown;
 mod trouble;
+mod unattended;
 mod versions;
 mod virtual_ip;
 mod walk;
@@ -162,6 +163,11 @@ pub const ALL: &[Case] = cases![
     fleet::fleet_refuses_forged_and_replayed_orders,
     fleet::fleet_stops_at_a_kubelet_that_cannot_start,
     fleet::fleet_is_left_by_a_reset_and_joined_with_the_pin,
+    unattended::unattended_hosts_boot_at_once_with_cloud_init,
+    unattended::unattended_ansible_changes_nothing_the_second_time,
+    unattended::unattended_revocation_ends_connections_to_every_api_server,
+    unattended::unattended_orders_carry_files_and_restart_only_affected_daemons,
+    unattended::unattended_reboot_of_all_hosts_drops_no_request,
     installer::installer_names_missing_prerequisites,
     installer::installer_makes_two_nodes_offline,
     installer::installer_upgrades_when_it_is_run_again,

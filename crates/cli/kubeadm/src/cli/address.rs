@@ -48,7 +48,7 @@ impl ChangeAddress {
         }
         if restarts {
             Plan::default().then("certs", is_alone.then_some(Step::Certificates(None))).run(&new, self.dry_run)?;
-            Plan::switch_release(&new, &running, false).run(&new, self.dry_run)?;
+            Plan::switch_release(&new, &running, &daemons::names(&new), false).run(&new, self.dry_run)?;
         }
         if is_alone && !self.dry_run {
             retry(Timeouts::default().api_call.unsigned_abs(), || address_change::publish_address(&new))?;

@@ -75,7 +75,7 @@ enum Command {
     /// Upgrade this node to the installed package, or apply a new configuration
     #[command(subcommand)]
     Upgrade(upgrade::Upgrade),
-    /// Upgrade, reconfigure or roll back all hosts with one command
+    /// Upgrade, reconfigure, reboot or roll back all hosts with one command
     Fleet(fleet::Fleet),
     /// Set registry mirrors, CAs and credentials for all nodes
     #[command(subcommand)]

@@ -197,7 +197,7 @@ impl Upgrade {
         match self {
             Self::Plan(target) => {
                 let (new, versions, ..) = target.read(&now, |all| all.plan)?;
-                let (release, moving) = (Release::of(&new)?, VersionMove::plan(&new, versions)?);
+                let (release, moving) = (Release::for_upgrade(&new)?, VersionMove::plan(&new, versions)?);
                 let changes = release.changes().join(", ");
                 let changes = if changes.is_empty() { "no flag or configuration changes" } else { &changes };
                 println!("CURRENT  {running}\nTARGET   {}\nCHANGES  {changes}", release.name);
@@ -226,8 +226,8 @@ impl Upgrade {
             Self::Diff(target) => {
                 let (mut new, versions, ..) = target.read(&now, |all| all.diff)?;
                 super::set(&mut new.kubernetes_versions, &versions.map(|[_, target]| Versions::all(target)));
-                let release = Release::of(&new)?;
-                let [old, new] = [running, &release.name].map(|name| name.rsplit_once('-').unwrap_or_default().0);
+                let release = Release::for_upgrade(&new)?;
+                let [old, new] = [running, &release.name].map(release::version_of);
                 if old != new {
                     println!("version\n- {old}\n+ {new}");
                 }
@@ -272,7 +272,7 @@ impl Apply {
         skip_phases.extend(state.interrupted().map(|_| "backup".to_owned()));
         let (before, after): (Vec<_>, Vec<_>) =
             skip_phases.into_iter().partition(|phase| phase == "preflight" || phase == "backup");
-        let release = Release::of(&new)?;
+        let release = Release::for_upgrade(&new)?;
         let is_downgrade = fleet::is_older_release(&release.name, running);
         if is_downgrade {
             println!("[preflight] this is a downgrade from {running} to {}", release.name);
@@ -294,7 +294,9 @@ impl Apply {
         let transition = state.upgrade(&name);
         // Changing only the Kubernetes version restarts just the daemons whose version changes.
         if moving.is_none() || transition.from != name {
-            upgrade::apply(&transition, &new, &timeouts, dry_run)?;
+            // Without any change, the command is a request to restart the daemons.
+            let restarts_all = transition.from == name && target.config.is_none();
+            upgrade::apply(&transition, &new, restarts_all, &timeouts, dry_run)?;
             last.run_with_timeouts(&timeouts, &new, dry_run)?;
         }
         moving.map_or(Ok(()), |moving| moving.run(dry_run, || last.run_with_timeouts(&timeouts, &new, dry_run)))

@@ -20,7 +20,7 @@ pub struct ReleaseLinks {
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum UpgradeState {
-    /// All daemons run `current`.
+    /// All daemons run `current`, or a release that has the same program and settings for them.
     Settled { current: String, previous: Option<String> },
     /// The symlinks look settled, but a daemon runs another release. A repeated `init` or `join` of an earlier release
     /// only moved `current`. An upgrade can return to `running` only if it is still installed.
@@ -38,7 +38,7 @@ pub enum Action {
     ForgetConfigChange(String),
     SetOrigin(String),
     SetPrevious(Option<String>),
-    /// Points `current` at the release, and then restarts the daemons one at a time.
+    /// Points `current` at the release, and then restarts the daemons that it affects, one at a time.
     Switch(TransitionEnd),
     /// Removes the WireGuard routes that only `To` uses.
     StopEncrypting,
@@ -99,7 +99,7 @@ impl UpgradeState {
         }
     }
 
-    /// Plans `upgrade apply`. If the host already runs `to`, that only restarts the daemons, and cannot be undone.
+    /// Plans `upgrade apply`. If the host already runs `to`, that at most restarts the daemons, and cannot be undone.
     pub fn upgrade(&self, to: &str) -> Transition {
         let (from, previous) = match self {
             Self::Stale { running, is_installed: true, previous, .. } => (running, previous.as_ref()),
