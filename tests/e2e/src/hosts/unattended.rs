@@ -54,7 +54,7 @@ pub fn unattended_hosts_boot_at_once_with_cloud_init(h: &Hosts) -> anyhow::Resul
         h.sh(host, &seed)?;
     }
     let stages = "for stage in 'init --local' init 'modules --mode config' 'modules --mode final'; do
-        cloud-init $stage; done";
+        cloud-init $stage 2>&1 | sed /DEBUG/d; done";
     in_parallel(roles, |(host, _)| h.sh(host, stages)).into_iter().try_for_each(|result| result.map(drop))?;
     h.awaits(CP, &format!("{ROLLED_OUT}; test $(kubectl get nodes | grep -cw Ready) = 4"))?;
     h.sh(CP, "cmp /mnt/shared/ca.crt /etc/kubernetes/pki/ca.crt")?;
