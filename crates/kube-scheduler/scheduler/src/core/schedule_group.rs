@@ -7,7 +7,8 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use api::workloads::PodGroup;
-use scheduling::plugins::volume_binding;
+use scheduling::devices::release_shared_claim;
+use scheduling::plugins::{dynamic_resources, volume_binding};
 use scheduling::post_filter::{Nomination, PostFilter};
 use scheduling::storage::PvcBindingState;
 use scheduling::{Outcome, PodInfo};
@@ -141,8 +142,16 @@ impl Core {
     /// nominated only with `preempt`, which means that doing so makes room for enough members.
     fn reject_members(&mut self, placed: Placements, reason: &str, preempt: bool, now: Instant) -> Vec<Effect> {
         let plugins = BTreeSet::from_iter(placed.iter().flat_map(|(_, placement)| placement.unschedulable_plugins()));
+        let lacks_devices =
+            |placement: &Placement| !preempt && placement.unschedulable_plugins().contains(&dynamic_resources::NAME);
+        let blocked = placed.iter().filter(|(_, placement)| lacks_devices(placement));
+        let blocked = Vec::from_iter(blocked.map(|(popped, _)| popped.pod.clone()));
         let reject = |(popped, placement): (Popped, _)| self.reject_member(popped.pod, placement, reason, preempt, now);
-        let reports = Vec::from_iter(placed.into_iter().map(reject));
+        let mut reports = Vec::from_iter(placed.into_iter().map(reject));
+        // The reservation of a member that fits can tie a shared ResourceClaim to a node without room for the others.
+        for report in reports.iter_mut().filter(|report| report.release.is_none()) {
+            report.release = release_shared_claim(&self.snapshot.devices, &report.pod, &blocked);
+        }
         for report in reports.iter().filter(|report| report.release.is_none()) {
             self.queue.requeue_failed(&report.pod.uid, Failure::Unschedulable(plugins.iter().copied().collect()), now);
         }

@@ -14,6 +14,7 @@ use crate::report::Report;
 use crate::testing::{on, pod};
 
 mod extension_points;
+mod group_claims;
 mod groups;
 mod stalled_preemption;
 mod volume_binding;

@@ -28,7 +28,7 @@ use capacity::Amounts;
 pub use extended::extended_status;
 use pool::{Pool, PoolId};
 pub use schema::cel::STACK_BYTES;
-pub use steps::{BINDING_TIMEOUT, ClaimStep, steps_before_binding};
+pub use steps::{BINDING_TIMEOUT, ClaimStep, release_shared_claim, steps_before_binding};
 pub(crate) use steps::{PodClaims, release_terminating_claim};
 pub(crate) use subrequest::PendingClaim;
 use subrequest::{Class, Subrequest};

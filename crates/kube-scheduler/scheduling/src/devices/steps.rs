@@ -233,6 +233,13 @@ pub(crate) fn release_terminating_claim(devices: &Devices, pod: &PodInfo) -> Opt
     held.filter(|claim| claim.object.metadata.deletion_timestamp.is_some()).find_map(|claim| release(claim, pod))
 }
 
+/// Releases a ResourceClaim that is reserved for the pod and that one of `others` also needs.
+pub fn release_shared_claim(devices: &Devices, pod: &PodInfo, others: &[Arc<PodInfo>]) -> Option<ClaimStep> {
+    let needed = others.iter().flat_map(|other| &other.device_claims);
+    let claims = needed.filter_map(|named| devices.claim(&pod.namespace, named.name.as_deref()?));
+    claims.filter(|claim| is_reserved_for(&claim.object, &pod.uid)).find_map(|claim| release(claim, pod))
+}
+
 /// Returns the steps before the pod can be bound to a node that passed the filters, or an error if it does not fit
 /// there. `timeout` applies to binding conditions.
 pub fn steps_before_binding(

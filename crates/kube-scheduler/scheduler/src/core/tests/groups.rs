@@ -4,7 +4,7 @@ use super::*;
 use crate::extender::nodes::FilterRequest;
 use crate::extender::victims::Victims;
 
-fn fixture(nodes: &[&str], min_count: usize) -> Fixture {
+pub(super) fn fixture(nodes: &[&str], min_count: usize) -> Fixture {
     let mut fixture = Fixture::new(nodes);
     fixture.core.groups = Some(Groups::new(true));
     let group = json!({"metadata": {"namespace": "default", "name": "g"}, "spec": {"schedulingPolicy": {"gang": {"minCount": min_count}}}});
@@ -13,7 +13,7 @@ fn fixture(nodes: &[&str], min_count: usize) -> Fixture {
     fixture
 }
 
-fn member(name: &str, milli_cpu: i64) -> Arc<PodInfo> {
+pub(super) fn member(name: &str, milli_cpu: i64) -> Arc<PodInfo> {
     Arc::new(PodInfo { group: Some("g".into()), ..(*pod(name, milli_cpu, 10)).clone() })
 }
 
