@@ -150,11 +150,22 @@ impl<'a> Simulation<'a> {
                     Placement::Preempts(outcome)
                 }
                 // The victims of an earlier attempt are still terminating.
-                Nomination::Keep if post.attempted && !pod.never_preempts => Placement::Preempts(outcome),
+                Nomination::Keep if post.attempted && !pod.never_preempts => {
+                    self.assume_on_nominated_node(pod);
+                    Placement::Preempts(outcome)
+                }
                 _ => Placement::Unschedulable(outcome),
             },
             _ => Placement::Unschedulable(outcome),
         }
+    }
+
+    /// Replaces the pod's terminating victims with the pod, so that other members can use the remaining room.
+    fn assume_on_nominated_node(&mut self, pod: &Arc<PodInfo>) {
+        let Some(node) = self.snapshot.nomination(&pod.uid).and_then(|name| self.snapshot.node(name)) else { return };
+        let victims = node.pods.iter().filter(|it| it.preempted && !it.is_stuck && it.priority < pod.priority);
+        let (name, victims) = (node.name.clone(), Vec::from_iter(victims.cloned()));
+        self.assume(pod, &name, &victims);
     }
 
     /// Runs the algorithm for one member. It never returns [`Outcome::Candidates`].

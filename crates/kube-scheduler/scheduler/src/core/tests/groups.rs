@@ -364,3 +364,18 @@ fn the_group_status_is_written_at_quorum_and_retried() {
     fixture.core.group_changed(("default".into(), "g".into()), Some(group), fixture.now);
     assert!(matches!(fixture.step(), Some(Effect::Scheduled(_))));
 }
+
+#[test]
+fn nominations_are_kept_while_the_victims_terminate() {
+    for priority in [20, 10] {
+        let (mut fixture, victim) = (fixture(&["a"], 2), on(&pod("victim", 900, 15), "a"));
+        fixture.pod(&victim);
+        fixture.pod(&Arc::new(PodInfo { priority: 20, ..(*member("x", 400)).clone() }));
+        fixture.pod(&Arc::new(PodInfo { priority, ..(*member("y", 400)).clone() }));
+        grouping(&mut fixture);
+        fixture.pod(&Arc::new(PodInfo { terminating: true, preempted: true, ..(*victim).clone() }));
+        fixture.core.queue.force_retry("x", fixture.now);
+        assert!(grouping(&mut fixture).1.iter().all(|report| report.victims.is_empty()));
+        assert_eq!(["x", "y"].map(|uid| fixture.core.snapshot.nomination(uid)), [Some("a"); 2], "{priority}");
+    }
+}
