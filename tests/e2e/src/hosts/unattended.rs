@@ -25,16 +25,26 @@ cloud_config_modules: [runcmd]
 cloud_final_modules: [scripts-user]
 ";
 
-pub fn unattended_hosts_boot_at_once_with_cloud_init(h: &Hosts) -> anyhow::Result<()> {
+/// Removes all hosts, and puts a release's files in the shared directory unless they are there.
+fn begin(h: &Hosts) -> anyhow::Result<()> {
     h.clear()?;
-    package(h, "1", &[])?;
+    if !h.shared().join("SHA256SUMS").exists() {
+        package(h, "1", &[])?;
+        let script = h.cluster.root().join("deploy/install.sh");
+        outside(&format!("cd {:?}; cp {script:?} .; sha256sum coxswain-1-linux-*.tar.gz >SHA256SUMS", h.shared()))?;
+    }
+    Ok(())
+}
+
+pub fn unattended_hosts_boot_at_once_with_cloud_init(h: &Hosts) -> anyhow::Result<()> {
+    begin(h)?;
     let (shared, deploy) = (h.shared(), h.cluster.root().join("deploy"));
     let packages = std::env::var("COXSWAIN_CLOUD_INIT").context("run hack/test hosts")?;
     std::fs::write(shared.join("cloud.cfg"), CLOUD_CONFIG)?;
     // The commands come from the file's own comment.
     outside(&format!(
-        "cd {shared:?}; cp -r {packages:?} cloud-init; cp {deploy:?}/{{install.sh,cloud-init/user-data.yaml}} .
-        tarball=$(echo coxswain-1-linux-*.tar.gz); sha256sum $tarball >SHA256SUMS; {TEST_IMAGE} user-data.yaml
+        "cd {shared:?}; cp -r {packages:?} cloud-init; cp {deploy:?}/cloud-init/user-data.yaml .
+        tarball=$(echo coxswain-1-linux-*.tar.gz); {TEST_IMAGE} user-data.yaml
         sed -n 's/^#   //p' user-data.yaml | sed \"s|ADDRESS-OF[A-Z-]*|{}|; s|URL-OF[A-Z-]*|http://{GATEWAY}:8000|
             s|FILE-NAME|$tarball|\" | bash -e",
         address(CP)
@@ -79,7 +89,7 @@ fn play(h: &Hosts) -> anyhow::Result<Vec<&'static str>> {
 }
 
 pub fn unattended_ansible_changes_nothing_the_second_time(h: &Hosts) -> anyhow::Result<()> {
-    h.clear()?;
+    begin(h)?;
     NAMES.into_iter().try_for_each(|host| h.boot(host))?;
     // Ansible's last two arguments to ssh are the host and the command.
     outside(&format!(
