@@ -450,6 +450,9 @@ impl Options {
         );
         if !plan.has_work {
             println!("No host has anything to do.");
+            if let Some((_, Progress::StoppedBy(_) | Progress::Expired)) = status.current_order() {
+                println!("To dismiss the last order, which did not complete, run `kubeadm fleet cancel`.");
+            }
             return Ok(());
         }
         println!(

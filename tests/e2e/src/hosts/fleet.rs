@@ -373,7 +373,9 @@ pub fn fleet_stops_at_a_kubelet_that_cannot_start(h: &Hosts) -> anyhow::Result<(
     runs(h, &NAMES, "2")?;
     let installed = "grep -x 2 $(dirname $(realpath $(command -v kubeadm)))/version";
     NAMES[1..].iter().try_for_each(|host| h.sh(host, installed).map(drop))?;
-    contains(&h.sh(CP, "kubeadm fleet rollback --yes")?, &["No host has anything to do"])?;
+    contains(&h.sh(CP, "kubeadm fleet rollback --yes")?, &["No host has anything to do", "fleet cancel"])?;
+    contains(&h.refused(CP, "kubeadm doctor --no-pods")?, &["FAIL  Rollout"])?;
+    h.sh(CP, "kubeadm fleet cancel")?;
     contains(&h.sh(CP, "kubeadm upgrade diff")?, &["version\n- 2\n+ 3\n"])?;
     delete_packages(h, "3")?;
     well(h)
