@@ -41,10 +41,12 @@ pub fn unattended_hosts_boot_at_once_with_cloud_init(h: &Hosts) -> anyhow::Resul
     let (shared, deploy) = (h.shared(), h.cluster.root().join("deploy"));
     let packages = std::env::var("COXSWAIN_CLOUD_INIT").context("run hack/test hosts")?;
     std::fs::write(shared.join("cloud.cfg"), CLOUD_CONFIG)?;
+    std::fs::write(shared.join("kubeadm.yaml"), CONFIGURATION)?;
     // The commands come from the file's own comment.
     outside(&format!(
         "cd {shared:?}; cp -r {packages:?} cloud-init; cp {deploy:?}/cloud-init/user-data.yaml .
         tarball=$(echo coxswain-1-linux-*.tar.gz); {TEST_IMAGE} user-data.yaml
+        sed -i 's| init --token| init --config /mnt/shared/kubeadm.yaml --token|' user-data.yaml
         sed -n 's/^#   //p' user-data.yaml | sed \"s|ADDRESS-OF[A-Z-]*|{}|; s|URL-OF[A-Z-]*|http://{GATEWAY}:8000|
             s|FILE-NAME|$tarball|\" | bash -e",
         address(CP)
