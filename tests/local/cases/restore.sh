@@ -27,3 +27,35 @@ kill "$(coxswain status --dir a -o json | jq -e '.components[] | select(.name ==
 eventually prints 'kube-store exited and was restarted' coxswain logs supervisor --dir a
 (($(create later) < restored + 1000))
 prints '"name":"later"' watch "$restored"
+
+# A reset to a snapshot closes watches, and resource versions keep rising.
+coxswain snapshot save base --dir a
+seen="$(create discarded)"
+timeout 60 kubectl get --raw "/api/v1/configmaps?watch=1" >events &
+eventually grep -q discarded events
+coxswain snapshot reset base --dir a
+wait $! || (($? != 124))
+kubectl get configmap later
+refuses NotFound kubectl get configmap discarded
+(($(create after-reset) > seen))
+prints '"code":410' watch "$seen"
+
+# Bad input changes nothing.
+refuses 'already exists' coxswain snapshot save base --dir a
+refuses 'lowercase letters' coxswain snapshot delete ../store --dir a
+refuses 'its snapshots are [base]' coxswain snapshot reset absent --dir a
+cp -a a/cluster-snapshots/{base,bad} && rm -r a/cluster-snapshots/bad/store-2
+refuses 'bad/store-2: No such file' coxswain snapshot reset bad --dir a
+printf '{\n"nodes": []}' >a/cluster-snapshots/bad/snapshot.json
+refuses 'bad/snapshot.json: invalid type: sequence, expected u8 at line 2' coxswain snapshot reset bad --dir a
+coxswain snapshot delete bad --dir a
+[[ $(coxswain snapshot list --dir a -o json | jq -r '.[].name') == base && $(stat -c %a a/cluster-snapshots) == 700 ]]
+kubectl get configmap after-reset
+
+# This is the state after a crash in the middle of a reset.
+coxswain down --dir a
+cp -a a/cluster-snapshots/{base,.resetting} && rm -r a/store
+prints 'Finishing the interrupted reset' coxswain up --dir a
+refuses NotFound kubectl get configmap after-reset
+coxswain down --wipe --dir a
+test ! -e a

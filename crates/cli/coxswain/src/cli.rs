@@ -17,7 +17,7 @@ use crate::cluster::Cluster;
 use crate::status::{self, State, Status};
 use crate::{
     api_commands, config, down, forward, host, image_list, images, kubeconfig, log_export, node_root, nodes, publish,
-    supervisor, up, upgrade,
+    snapshot_commands, supervisor, up, upgrade,
 };
 
 /// The exit code of `status` for a cluster that is not fully running. `systemctl status` uses the same.
@@ -69,8 +69,8 @@ enum Command {
     /// Stop a cluster and its pods gracefully, and keep its data
     #[command(visible_alias = "stop")]
     Down {
-        /// Also delete the cluster's data and its merged kubeconfig context. Mounted host directories are never deleted.
-        /// Pods are not waited for, unless --grace-period is set
+        /// Also delete the cluster's data, its snapshots and its merged kubeconfig context. Mounted host directories are
+        /// never deleted. Pods are not waited for, unless --grace-period is set
         #[arg(long)]
         wipe: bool,
         #[command(flatten)]
@@ -119,6 +119,9 @@ enum Command {
     /// Load and list the nodes' container images
     #[command(subcommand)]
     Image(ImageCommand),
+    /// Save the cluster's objects, volumes and images, and reset it to them later
+    #[command(subcommand)]
+    Snapshot(snapshot_commands::Command),
     /// List the built-in volumes, adopt or erase orphaned and deleted ones, and move PVCs to another node or class
     Volumes(host_volumes::Volumes),
     /// Restore a deleted namespace or PVC from the object history, with its volumes but without Secrets
@@ -329,6 +332,10 @@ impl Cli {
                 let names = images::load(&cluster, &sources, tag.as_deref())?;
                 let text = String::from_iter(names.iter().map(|name| format!("Loaded {name}\n")));
                 output.print(&json!({"images": names}), &text)?;
+            }
+            Command::Snapshot(command) => {
+                let (json, text) = command.run(&selector)?;
+                output.print(&json, &text)?;
             }
             Command::Volumes(command) => {
                 let (json, text) = command.run(&crate::volumes::volume_host(selector.load()?)?)?;

@@ -14,9 +14,12 @@ const MAX_SOCKET_PATH: usize = 104;
 const FORBIDDEN_PATH_CHARS: [char; 6] = [':', ',', '%', '"', '\\', '\n'];
 /// The snapshot that `down` takes of a Lease store in `--etcd-servers-overrides`.
 pub const LEASE_SNAPSHOT: &str = "lease-store-snapshot.db";
+/// The directory of `coxswain snapshot`. Users may keep snapshots of the store in one named `snapshots`.
+pub const SNAPSHOTS: &str = "cluster-snapshots";
 /// The files and directories of a cluster, other than kubeconfigs, in the order of deletion. `cluster.json` is last,
 /// so that a failed deletion can be repeated.
-const ENTRIES: [&str; 27] = [
+const ENTRIES: [&str; 28] = [
+    SNAPSHOTS,
     "nodes",
     "volumes",
     "images",

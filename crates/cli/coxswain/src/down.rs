@@ -86,7 +86,8 @@ pub(crate) fn stop_pods(
     Ok(warnings)
 }
 
-fn stop_all_pods(steps: &mut Steps, cluster: &Cluster, grace: Grace) -> anyhow::Result<Vec<String>> {
+/// Like [`stop_pods`], for a cluster that is about to stop.
+pub(crate) fn stop_all_pods(steps: &mut Steps, cluster: &Cluster, grace: Grace) -> anyhow::Result<Vec<String>> {
     stop_units(cluster, |name| name == unit::SUPERVISOR);
     // During a long grace period, the controllers would evict the pods of nodes without a kubelet.
     stop_units(cluster, |name| name == "kube-controller-manager");
@@ -146,6 +147,13 @@ pub(crate) fn stop(cluster: &Cluster) -> anyhow::Result<()> {
         cni_results::remove(Path::new(cni_results::DIRECTORY), &cluster.dir)?;
     }
     release_host(cluster)
+}
+
+/// Like [`stop`], but kills every process at once. This is for a cluster whose data is about to be discarded.
+pub(crate) fn kill(cluster: &Cluster) -> anyhow::Result<()> {
+    stop_units(cluster, |name| name == unit::SUPERVISOR);
+    unit::stop(cluster, &unit::units_with_pid_file(cluster), Duration::ZERO);
+    stop(cluster)
 }
 
 /// Removes the cgroups and the network of a cluster whose daemons have exited.

@@ -53,6 +53,8 @@ mod registries;
 mod reservation;
 mod security;
 mod shutdown;
+mod snapshot;
+mod snapshot_commands;
 mod start;
 mod status;
 pub mod steps;

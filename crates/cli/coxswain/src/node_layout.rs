@@ -11,6 +11,9 @@ pub const SYSTEM_DIRS: [&str; 5] = ["/usr", "/bin", "/sbin", "/lib", "/lib64"];
 
 pub const CNI_BIN: &str = "/opt/cni/bin";
 pub const CRI_SOCKET: &str = "/run/containerd/containerd.sock";
+/// containerd's directories of downloaded blobs and of unpacked layers, in [`CONTAINERD_ROOT`].
+pub const CONTENT_STORE: &str = "io.containerd.content.v1.content";
+pub const SNAPSHOTTER: &str = "io.containerd.snapshotter.v1.overlayfs";
 
 /// A directory with a node's state.
 #[derive(Clone, Copy)]

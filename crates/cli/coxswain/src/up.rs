@@ -13,8 +13,8 @@ use crate::reservation::Reservations;
 pub use crate::start::DevOptions;
 use crate::switches::{AddonSwitches, RequestedSwitches};
 use crate::{
-    addons, data_dir, deferred, down, host, interrupt, names, network, preflight, publish, security, start, unit,
-    units, volumes,
+    addons, data_dir, deferred, down, host, interrupt, names, network, preflight, publish, security, snapshot, start,
+    unit, units, volumes,
 };
 
 /// The settings that are saved beside the cluster's record.
@@ -42,7 +42,7 @@ pub fn run(selector: &Selector, flags: &UpArgs, development: Option<&DevOptions<
     let selector = &select_cluster(selector, file.as_ref())?;
     let dir = selector.directory()?;
     let lock = Cluster::load(&dir)?.map(|_| Cluster::lock(&dir)).transpose()?;
-    let previous = Cluster::load(&dir)?;
+    let previous = Cluster::load(&dir)?.map(finish_interrupted_reset).transpose()?;
     if file.is_none() && previous.is_none() {
         file = UpArgs::default_file().as_deref().map(File::read).transpose()?;
     }
@@ -82,6 +82,25 @@ pub fn run(selector: &Selector, flags: &UpArgs, development: Option<&DevOptions<
         units::supervisor(&cluster).ensure_running(&cluster)?;
     }
     Ok(cluster)
+}
+
+fn finish_interrupted_reset(cluster: Cluster) -> anyhow::Result<Cluster> {
+    if !snapshot::is_resetting(&cluster) {
+        return Ok(cluster);
+    }
+    eprintln!("Finishing the interrupted reset of cluster {}.", cluster.name);
+    down::kill(&cluster)?;
+    snapshot::finish_reset(&cluster).inspect(|restored| warn_on_failure(snapshot::clean_up(restored)))
+}
+
+/// Starts a cluster that the caller has locked and stopped, with the settings and the proxy of its last start.
+pub(crate) fn start_again(previous: &Cluster, is_supervised: bool) -> anyhow::Result<()> {
+    let (mut cluster, extras) = (Cluster { bin: host::bin_dir()?, ..previous.clone() }, Extras::load(&previous.dir)?);
+    interrupt::with_signal_handlers(|| resume(&mut cluster, previous, &extras, None))?;
+    if is_supervised {
+        units::supervisor(&cluster).ensure_running(&cluster)?;
+    }
+    Ok(())
 }
 
 /// Selects the cluster that a kind config names, unless a flag selects one.
