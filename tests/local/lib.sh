@@ -54,9 +54,9 @@ eventually() {
 
 get() { curl --fail --silent --show-error --max-time 3 "$@"; }
 
-# registry PORT [USER:PASSWORD]: serves the nginx image under every name, on loopback.
+# registry PORT [USER:PASSWORD]: serves the nginx image, or the OCI layout in $layout, under every name on loopback.
 registry() {
-    python3 -B "$checkout/tests/local/registry.py" "$shared/oci" "$@" 2>"registry-$1.log" &
+    python3 -B "$checkout/tests/local/registry.py" "${layout:-$shared/oci}" "$@" 2>"registry-$1.log" &
     eventually curl --silent "127.0.0.1:$1/v2/"
 }
 
@@ -79,3 +79,23 @@ metadata: {name: $1}
 spec: {accessModes: [ReadWriteOnce], resources: {requests: {storage: 1Mi}}}
 END
 }
+
+# variant DIR TEXT: points an OCI layout at a copy of the nginx image with VARIANT=TEXT, and prints its config's hash.
+variant() {
+    local blobs="$1/blobs/sha256" index="$shared/oci/index.json" manifest config
+    [ -d "$1" ] || cp -r "$shared/oci" "$1"
+    manifest="$blobs/$(jq -r '.manifests[0].digest[7:]' "$index")"
+    config="$(jq --arg v "VARIANT=$2" '.config.Env += [$v]' "$blobs/$(jq -r '.config.digest[7:]' "$manifest")" | add_blob "$blobs")"
+    manifest="$(refer_to "$blobs/$config" .config "$manifest" | add_blob "$blobs")"
+    refer_to "$blobs/$manifest" '.manifests[0]' "$index" >"$1/index.json"
+    echo "$config"
+}
+
+add_blob() {
+    local hash
+    hash="$(tee "$1/new" | sha256sum | cut -c -64)"
+    mv "$1/new" "$1/$hash" && echo "$hash"
+}
+
+# refer_to BLOB DESCRIPTOR FILE
+refer_to() { jq "$2 += {digest: \"sha256:${1##*/}\", size: $(stat -c %s "$1")}" "$3"; }

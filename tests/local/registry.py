@@ -13,7 +13,6 @@ from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from pathlib import Path
 
 layout, port, *credentials = sys.argv[1:]
-(manifest,) = json.loads(Path(layout, "index.json").read_text())["manifests"]
 accepted = [f"Basic {base64.b64encode(pair.encode()).decode()}" for pair in credentials]
 
 
@@ -21,6 +20,7 @@ class Registry(BaseHTTPRequestHandler):
     def do_GET(self):
         if accepted and self.headers["Authorization"] not in accepted:
             return self.reply(401, {"WWW-Authenticate": 'Basic realm="test"'}, b"")
+        (manifest,) = json.loads(Path(layout, "index.json").read_text())["manifests"]
         (digest,) = re.findall("sha256:[0-9a-f]{64}", self.path) or [manifest["digest"]]
         body = Path(layout, "blobs", *digest.split(":")).read_bytes()
         return self.reply(200, {"Content-Type": manifest["mediaType"], "Docker-Content-Digest": digest}, body)

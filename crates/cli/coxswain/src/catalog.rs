@@ -88,6 +88,11 @@ impl Catalog {
         Ok(Self(std::path::absolute(dir.context("HOME is not set; pass --dir, or set COXSWAIN_HOME")?)?))
     }
 
+    /// The directory of the images that the clusters share. Its name is not valid for a cluster.
+    pub(crate) fn image_cache(&self) -> PathBuf {
+        self.0.join(crate::data_dir::IMAGE_CACHE)
+    }
+
     fn is_roots(&self) -> bool {
         self.0 == Path::new(ROOT_CATALOG)
     }

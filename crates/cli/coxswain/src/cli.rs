@@ -16,8 +16,8 @@ use crate::catalog::{Catalog, Selector};
 use crate::cluster::Cluster;
 use crate::status::{self, State, Status};
 use crate::{
-    api_commands, config, down, forward, host, image_list, images, kubeconfig, log_export, node_root, nodes, publish,
-    snapshot_commands, supervisor, up, upgrade,
+    api_commands, config, down, forward, host, image_cache, image_list, images, kubeconfig, log_export, node_root,
+    nodes, publish, snapshot_commands, supervisor, up, upgrade,
 };
 
 /// The exit code of `status` for a cluster that is not fully running. `systemctl status` uses the same.
@@ -116,7 +116,7 @@ enum Command {
     /// Publish node ports on the host, also while the cluster is running
     #[command(subcommand)]
     Port(PortCommand),
-    /// Load and list the nodes' container images
+    /// Load and list the nodes' container images, or prune the shared image cache
     #[command(subcommand)]
     Image(ImageCommand),
     /// Save the cluster's objects, volumes and images, and reset it to them later
@@ -224,6 +224,8 @@ enum ImageCommand {
         #[arg(long, value_name = "NAME:TAG")]
         tag: Option<String>,
     },
+    /// Delete the cache of pulled images that all clusters share. Nodes keep their images
+    Prune,
 }
 
 fn host_port(text: &str) -> Result<u16, &'static str> {
@@ -332,6 +334,10 @@ impl Cli {
                 let names = images::load(&cluster, &sources, tag.as_deref())?;
                 let text = String::from_iter(names.iter().map(|name| format!("Loaded {name}\n")));
                 output.print(&json!({"images": names}), &text)?;
+            }
+            Command::Image(ImageCommand::Prune) => {
+                image_cache::prune()?;
+                output.print(&json!({"pruned": true}), "Pruned the shared image cache.\n")?;
             }
             Command::Snapshot(command) => {
                 let (json, text) = command.run(&selector)?;

@@ -16,9 +16,12 @@ const FORBIDDEN_PATH_CHARS: [char; 6] = [':', ',', '%', '"', '\\', '\n'];
 pub const LEASE_SNAPSHOT: &str = "lease-store-snapshot.db";
 /// The directory of `coxswain snapshot`. Users may keep snapshots of the store in one named `snapshots`.
 pub const SNAPSHOTS: &str = "cluster-snapshots";
+/// The image cache of a cluster that is on another filesystem than the host's cache.
+pub const IMAGE_CACHE: &str = ".image-cache";
 /// The files and directories of a cluster, other than kubeconfigs, in the order of deletion. `cluster.json` is last,
 /// so that a failed deletion can be repeated.
-const ENTRIES: [&str; 28] = [
+const ENTRIES: [&str; 29] = [
+    IMAGE_CACHE,
     SNAPSHOTS,
     "nodes",
     "volumes",

@@ -7,7 +7,7 @@ use crate::catalog::{self, Catalog};
 use crate::cluster::{Cluster, MAX_NODES, Node};
 use crate::reservation::Reservations;
 use crate::steps::Steps;
-use crate::{cleanup, cni_results, data_dir, network, shutdown, unit, units, volumes};
+use crate::{cleanup, cni_results, data_dir, image_cache, network, shutdown, unit, units, volumes};
 
 /// How long a daemon has between SIGTERM and SIGKILL.
 const STOP_DEADLINE: Duration = Duration::from_secs(10);
@@ -137,6 +137,8 @@ pub(crate) fn stop(cluster: &Cluster) -> anyhow::Result<()> {
     stop_units(cluster, |name| name == "kube-apiserver");
     stop_units(cluster, is_store);
     cleanup::kill_containers(&nodes)?;
+    image_cache::save_pulls(cluster);
+    image_cache::detach(cluster);
     stop_units(cluster, |name| name.ends_with(".containerd"));
     stop_units(cluster, |_| true);
     cleanup::stop_stray_daemons(cluster, STOP_DEADLINE)?;
@@ -152,6 +154,7 @@ pub(crate) fn stop(cluster: &Cluster) -> anyhow::Result<()> {
 /// Like [`stop`], but kills every process at once. This is for a cluster whose data is about to be discarded.
 pub(crate) fn kill(cluster: &Cluster) -> anyhow::Result<()> {
     stop_units(cluster, |name| name == unit::SUPERVISOR);
+    image_cache::save_pulls(cluster);
     unit::stop(cluster, &unit::units_with_pid_file(cluster), Duration::ZERO);
     stop(cluster)
 }

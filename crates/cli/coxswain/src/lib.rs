@@ -24,6 +24,7 @@ pub mod down;
 mod forward;
 pub mod host;
 mod image_archive;
+mod image_cache;
 mod image_list;
 pub mod images;
 mod interrupt;

@@ -11,7 +11,7 @@ use crate::config::BuiltIn;
 use crate::node_config;
 use crate::steps::Steps;
 use crate::unit::{self, START_DEADLINE, Unit};
-use crate::{addons, data_dir, deferred, images, migrate, network, preflight, readiness, security, units};
+use crate::{addons, data_dir, deferred, image_cache, images, migrate, network, preflight, readiness, security, units};
 
 /// This file exists from the first step until the last, so it remains if `up` is interrupted.
 const STARTING_MARKER_FILE: &str = "run/starting";
@@ -147,6 +147,7 @@ pub fn start_nodes(steps: &mut Steps, cluster: &Cluster, nodes: &[Node]) -> anyh
             let runtime = units::containerd(cluster, node);
             runtime.wait(cluster, START_DEADLINE, || UnixStream::connect(node.containerd_socket()).is_ok())?;
             images::sync(cluster, node)?;
+            image_cache::attach(cluster, node);
             ensure_all(cluster, &units::node_daemons(cluster, node))
         })
     })?;

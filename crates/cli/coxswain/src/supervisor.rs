@@ -1,6 +1,6 @@
 //! The supervisor: one process per cluster that restarts crashed daemons and rotates their logs. It also withdraws
-//! built-ins that an add-on has replaced, keeps the host's routes to pods, repeats deferred writes, and keeps the
-//! user's manifests applied.
+//! built-ins that an add-on has replaced, keeps the host's routes to pods, repeats deferred writes, shares pulled
+//! images, and keeps the user's manifests applied.
 //!
 //! It keeps no state that matters, and restarts daemons only under the cluster's lock, so commands need not talk to it.
 
@@ -13,7 +13,7 @@ use nix::sys::signal::Signal;
 use nix::sys::wait::{WaitPidFlag, waitpid};
 
 use crate::cluster::{Cluster, RECORD_FILE};
-use crate::{addons, deferred, process, unit, units};
+use crate::{addons, deferred, image_cache, process, unit, units};
 
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 const MAX_DELAY: Duration = Duration::from_secs(30);
@@ -47,6 +47,7 @@ pub(crate) fn run(cluster: &Cluster) {
     if cluster.has_nodes() {
         addons::spawn_reconcilers(cluster, log);
         deferred::spawn_retry_thread(cluster, log);
+        image_cache::spawn_sync_thread(cluster, log);
     }
     keep_manifests_applied(cluster.clone());
     let (mut backoffs, mut processes) = (HashMap::new(), HashMap::new());

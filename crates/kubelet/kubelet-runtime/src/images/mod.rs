@@ -1,6 +1,6 @@
 //! Pulls images according to their pull policy and pull secrets, and records upstream's events.
 
-mod pull_records;
+pub mod pull_records;
 mod service_account;
 
 use std::path::PathBuf;
@@ -21,7 +21,7 @@ use podsync::duration::go;
 use podsync::{Reason, image_name};
 use tokio::sync::Semaphore;
 
-use self::pull_records::{ANY_POD, PullRecords};
+use self::pull_records::{ANONYMOUS, ANY_POD, PullRecords};
 
 pub struct Images {
     api: Option<kube::Client>,
@@ -84,7 +84,7 @@ impl Images {
     ) -> Images {
         let (root_dir, providers) = (settings.root_dir.clone(), settings.credential_providers.clone());
         let pulls = PullRecords {
-            dir: root_dir.join("image_manager"),
+            dir: root_dir.join(pull_records::STATE_DIR),
             policy: settings.config.image_pull_credentials_verification_policy,
             allowlist: settings.config.preloaded_images_verification_allowlist.clone(),
             write_lock: Default::default(),
@@ -211,7 +211,7 @@ impl Images {
         // The call can fail after the image has been downloaded.
         if let Some(found) = found.as_ref().filter(|found| !was_preloaded(found) && (proofs.is_ok() || pull.is_some()))
         {
-            self.pulls.add_credential_ids(image, &found.id, proofs.as_deref().unwrap_or_default())?;
+            self.pulls.add_credential_ids(image, found, proofs.as_deref().unwrap_or_default())?;
         }
         pull.map_or(Ok(()), |pull| self.pulls.remove_intent(&pull)).and(proofs)?;
         found.ok_or_else(|| "image not found in the container runtime after a successful pull".into())
@@ -230,7 +230,7 @@ impl Images {
     ) -> Result<Vec<String>, String> {
         attempts
             .extend(self.node_credentials(pod, image).await.into_iter().map(|auth| (Some(auth), vec![ANY_POD.into()])));
-        attempts.push((None, vec![ANY_POD.into()]));
+        attempts.push((None, vec![ANY_POD.into(), ANONYMOUS.into()]));
         let mut last = String::new();
         for (auth, proofs) in attempts {
             let spec =

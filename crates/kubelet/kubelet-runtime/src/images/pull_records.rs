@@ -6,7 +6,7 @@
 //! finish it while the kubelet is down.
 
 use std::collections::BTreeSet;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use cri::v1::{AuthConfig, Image};
 use jiff::Timestamp;
@@ -22,12 +22,19 @@ const MAX_CREDENTIAL_IDS: usize = 200;
 const MAX_PULL_SECONDS: i64 = 2 * 3600;
 /// The credential ID of a pull without credentials, or with the node's. Any pod may use such an image.
 pub const ANY_POD: &str = "";
+/// The further credential ID of a pull for which the kubelet sent no credentials at all.
+pub(super) const ANONYMOUS: &str = "anonymous";
+/// The directory of the records, in the kubelet's root directory.
+pub(super) const STATE_DIR: &str = "image_manager";
 
 /// The pull record of an image, stored under the hash of its ID.
 #[derive(Default, Deserialize, Serialize)]
 struct PullRecord {
     /// The credential IDs, each with the repository that accepted those credentials.
     proofs: Vec<(String, String)>,
+    /// The image's `REPOSITORY@DIGEST` names in the repositories that needed no credentials.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    anonymous_digests: BTreeSet<String>,
 }
 
 impl Checkpoint for PullRecord {
@@ -72,6 +79,17 @@ pub fn proofs(secret_uid: &str, auth: &AuthConfig) -> Vec<String> {
     vec![format!("secret {secret_uid}"), hash(&format!("{:?}", [&auth.username, &auth.password, &auth.identity_token]))]
 }
 
+/// The directory that changes whenever the kubelet with this root directory records a pull.
+pub fn directory(root_dir: &Path) -> PathBuf {
+    root_dir.join(STATE_DIR).join("plugins").join(PullRecord::FOLDER)
+}
+
+/// The `REPOSITORY@DIGEST` names of the images that a kubelet has pulled without sending credentials.
+pub fn anonymous_pulls(root_dir: &Path) -> Vec<String> {
+    let records = checkpoint::read_all::<PullRecord>(&root_dir.join(STATE_DIR));
+    records.into_iter().flat_map(|(_, record)| record.anonymous_digests).collect()
+}
+
 impl PullRecords {
     /// Returns the credential IDs of which a pod needs one to use a local image, or `None` if any pod may use it.
     pub fn required_credential_ids(&self, image: &str, found: &Image) -> Option<Vec<String>> {
@@ -113,20 +131,24 @@ impl PullRecords {
             if pull.at_second + MAX_PULL_SECONDS < now.as_second() {
                 all.iter()
                     .filter(|one| pull.may_have_pulled(one))
-                    .try_for_each(|one| self.add_credential_ids(&pull.repository, &one.id, &[]))?;
+                    .try_for_each(|one| self.add_credential_ids(&pull.repository, one, &[]))?;
                 self.remove_intent(&name)?;
             }
         }
         Ok(())
     }
 
-    pub fn add_credential_ids(&self, image: &str, id: &str, proofs: &[String]) -> Result<(), String> {
-        let _writing = self.write_lock.lock();
+    pub fn add_credential_ids(&self, image: &str, found: &Image, proofs: &[String]) -> Result<(), String> {
+        let (id, _writing) = (&found.id, self.write_lock.lock());
         let mut pulled = checkpoint::read::<PullRecord>(&self.dir, &hash(id)).unwrap_or_default();
         let new = proofs.iter().map(|proof| (repository(image), proof.clone()));
         let new = Vec::from_iter(new.filter(|one| !pulled.proofs.contains(one)));
         if new.is_empty() && !pulled.proofs.is_empty() {
             return Ok(());
+        }
+        if new.iter().any(|(_, proof)| proof == ANONYMOUS) {
+            let digests = found.repo_digests.iter().filter(|name| repository(name) == repository(image));
+            pulled.anonymous_digests.extend(digests.cloned());
         }
         pulled.proofs.extend(new);
         pulled.proofs.drain(..pulled.proofs.len().saturating_sub(MAX_CREDENTIAL_IDS));
@@ -172,12 +194,12 @@ mod tests {
         let pull = pulls.record_intent(IMAGE, &[found("preloaded")], Timestamp::UNIX_EPOCH).expect("noted");
         assert_eq!((demanded(IMAGE, "preloaded"), demanded("sha256:new", "new")), (None, Some(vec![])));
         pulls
-            .add_credential_ids(IMAGE, "new", &["mine".into()])
+            .add_credential_ids(IMAGE, &found("new"), &["mine".into()])
             .and_then(|()| pulls.remove_intent(&pull))
             .expect("noted");
         assert_eq!(demanded("example.com/team/app@sha256:1", "new"), Some(vec!["mine".into()]));
         assert_eq!((demanded("sha256:new", "new"), demanded(IMAGE, "loaded later")), (Some(vec![]), None));
-        pulls.add_credential_ids(IMAGE, "new", &[ANY_POD.into()]).expect("noted");
+        pulls.add_credential_ids(IMAGE, &found("new"), &[ANY_POD.into()]).expect("noted");
         assert_eq!(demanded(IMAGE, "new"), None);
     }
 
