@@ -11,6 +11,7 @@ hosts=(cp-1 node-1)
 agent_image=registry.test/cilium:test operator_image=registry.test/cilium-operator:test
 # The agent sets these in /proc/sys/kernel. No namespace confines them, and the first cannot be reset without a reboot.
 global_sysctls=(unprivileged_bpf_disabled timer_migration)
+cgroup_root="$(findmnt --types cgroup2 --first-only --noheadings --output TARGET)"
 
 # Covers the global sysctls with ordinary files. The agent mounts its host's /proc/sys/kernel, and so writes to those.
 mask_global_sysctls() {
@@ -26,8 +27,15 @@ mask_global_sysctls() {
 # programs attach to that host's cgroup, and not to the root.
 machine_state() {
     (cd /proc/sys/kernel && grep . "${global_sysctls[@]}")
-    bpftool cgroup show "$(findmnt --types cgroup2 --first-only --noheadings --output TARGET)"
+    bpftool cgroup show "$cgroup_root"
 }
+
+# in_cgroup HOST COMMAND...: like `on`, but also joins the host's cgroup, where Cilium translates cluster IPs.
+in_cgroup() (
+    # shellcheck source=/dev/null
+    . "$work/.hosts/settings.sh"
+    echo "$BASHPID" >"$cgroup_root/${cgroup_prefix:?}$1/init.scope/cgroup.procs" && on "$@"
+)
 
 write_values() {
     cat >values.yaml <<END
@@ -93,10 +101,10 @@ check_cluster() {
     check_pods_connect
     for address in 172.31.0.11 172.31.0.12; do eventually prints nginx get "http://$address:30080"; done
     address="$(kubectl get service two -o 'jsonpath={.spec.clusterIP}')"
-    for host in "${hosts[@]}"; do eventually prints nginx on "$host" curl --silent --max-time 3 "http://$address"; done
+    for host in "${hosts[@]}"; do eventually prints nginx in_cgroup "$host" curl -sS --max-time 3 "http://$address"; done
     check_dns_policy
     check_ingress_policy
-    for host in "${hosts[@]}"; do eventually on "$host" kubeadm doctor; done
+    for host in "${hosts[@]}"; do eventually in_cgroup "$host" kubeadm doctor; done
     finds_no_problem
     kubectl delete pod/one pod/two service/two
     diff machine-state <(machine_state)
