@@ -7,9 +7,9 @@ use std::path::{Path, PathBuf};
 use anyhow::bail;
 use host_setup::{files, system};
 
+use crate::backup;
 use crate::config::{Host, Servers};
 use crate::paths::{self, ETC};
-use crate::{backup, deferred};
 
 /// Deleted with all their contents. Releases come last, so that an interrupted reset still finds the host's configuration.
 pub const DELETED_DIRS: [&str; 5] =
@@ -34,7 +34,8 @@ const PRESERVED_DIRS: [&str; 3] = ["/var/lib/coxswain-volumes", paths::SNAPSHOTS
 pub fn remove_configuration() -> anyhow::Result<()> {
     let is_link = Path::new(ETC).is_symlink();
     let kubeconfigs = Host { is_control_plane: true, ..Host::default() }.wanted(&Servers::new()).kubeconfigs;
-    let names = kubeconfigs.iter().map(|one| one.file.as_str()).chain(DELETED_CONFIG_FILES).chain(deferred::FILES);
+    let names =
+        kubeconfigs.iter().map(|one| one.file.as_str()).chain(DELETED_CONFIG_FILES).chain(paths::DEFERRED_WRITES);
     let ours = Vec::from_iter(names.map(paths::etc));
     if !is_link {
         system::unmount_below(ETC.as_ref())?;

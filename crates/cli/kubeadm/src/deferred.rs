@@ -15,15 +15,6 @@ use serde_json::json;
 use crate::config::Host;
 use crate::{addons, cluster_state, paths};
 
-/// The files, in the order in which their writes are repeated.
-pub const FILES: [&str; 6] = [
-    "deferred-restored-config.json",
-    "deferred-config.json",
-    "deferred-config-format.json",
-    "deferred-server-address.json",
-    "deferred-node-labels.json",
-    "deferred-addons.json",
-];
 /// The total time for which a step waits for writes, which an unreachable webhook can delay one by one.
 const STEP_LIMIT: Duration = Duration::from_secs(20);
 /// The total time to wait for writes in a new cluster, which has no webhooks, and in background retries.
@@ -56,7 +47,7 @@ struct DeferralRecord {
 
 impl DeferredWrite {
     fn path(&self) -> PathBuf {
-        let [restored, config, format, address, labels, addons] = FILES;
+        let [restored, config, format, address, labels, addons] = paths::DEFERRED_WRITES;
         paths::etc(match self {
             Self::RestoredConfig { .. } => restored,
             Self::Config => config,
@@ -140,7 +131,7 @@ fn load(name: &str) -> anyhow::Result<Option<DeferralRecord>> {
 /// The check of `kubeadm doctor`.
 pub fn check(_: &Host) -> anyhow::Result<String> {
     let mut waiting = Vec::new();
-    for name in FILES {
+    for name in paths::DEFERRED_WRITES {
         waiting
             .extend(load(name)?.map(|it| format!("the update of {} is deferred: {}", it.write.describe(), it.reason)));
     }
@@ -163,7 +154,7 @@ pub fn spawn_retry_thread(host: Host) -> SyncSender<()> {
         while woken.recv().is_ok() {
             let (mut delay, mut logged) = (RETRY_FIRST, Vec::new());
             loop {
-                let errors = FILES.iter().filter_map(|name| retry_write(name, &host).err());
+                let errors = paths::DEFERRED_WRITES.iter().filter_map(|name| retry_write(name, &host).err());
                 let errors = Vec::from_iter(errors.map(|error| format!("{error:#}")));
                 if errors.is_empty() {
                     break;

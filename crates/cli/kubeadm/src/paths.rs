@@ -46,3 +46,13 @@ pub const UPGRADE_ORIGIN_LINK: &str = "/opt/coxswain/left";
 pub fn etc(file: &str) -> PathBuf {
     Path::new(ETC).join(file)
 }
+
+/// The files in [`ETC`] that record deferred writes, in the order in which those are repeated.
+pub const DEFERRED_WRITES: [&str; 6] = [
+    "deferred-restored-config.json",
+    "deferred-config.json",
+    "deferred-config-format.json",
+    "deferred-server-address.json",
+    "deferred-node-labels.json",
+    "deferred-addons.json",
+];

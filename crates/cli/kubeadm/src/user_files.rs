@@ -7,7 +7,6 @@ use std::path::{Path, PathBuf};
 use anyhow::Context as _;
 
 use crate::config::{Arg, Host, Servers};
-use crate::deferred;
 use crate::paths::{self, ETC, PKI};
 
 /// Directories with data or logs, which a symlink does not bring into a backup.
@@ -100,7 +99,7 @@ fn managed_files(host: &Host) -> BTreeSet<PathBuf> {
     let kubeconfigs = wanted.kubeconfigs.iter().map(|one| one.file.clone());
     let records =
         ["cluster.json", paths::STORE_MEMBERS, paths::RESTORE_MARKER, paths::FENCED_MARKER, paths::STORE_DOWNTIMES];
-    let records = records.into_iter().chain(deferred::FILES).map(str::to_owned);
+    let records = records.into_iter().chain(paths::DEFERRED_WRITES).map(str::to_owned);
     let all = pairs.chain(kubeconfigs).chain(records).chain(host.secrets()).map(|name| paths::etc(&name));
     all.flat_map(|path| [host.resolve_pki_path(&path), path]).collect()
 }
