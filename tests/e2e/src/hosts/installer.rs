@@ -88,7 +88,7 @@ pub fn installer_upgrades_when_it_is_run_again(h: &Hosts) -> anyhow::Result<()> 
         contains(&h.refused(host, &format!("{INSTALL} {command}"))?, &["which is newer than 1"])?;
     }
     let again = h.sh("node-1", &format!("sh /mnt/shared/v2/install.sh {join}"))?;
-    contains(&again, &["kubeadm changed nothing"])?;
+    contains(&again, &["This node has joined"])?;
 
     // Earlier releases installed the new release and moved the link, but restarted nothing.
     h.sh(

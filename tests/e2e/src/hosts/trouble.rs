@@ -71,7 +71,7 @@ pub fn three_hosts_remember_an_upgrade_that_was_interrupted(h: &Hosts) -> anyhow
     std::fs::write(h.shared().join("broken.yaml"), broken)?;
     let apply = "kubeadm upgrade apply --config /mnt/shared/broken.yaml";
     // It ends at the first line that nobody reads.
-    h.sh("cp-2", &format!("{apply} | sed '/restart kube-store/q' || true"))?;
+    h.sh("cp-2", &format!("{apply} | sed '/coxswain.current to/q' || true"))?;
     contains(&h.awaits("cp-2", "kubeadm upgrade plan")?, &["was interrupted"])?;
     contains(&h.refused("cp-2", "kubeadm doctor")?, &["FAIL  Release"])?;
     contains(&h.refused("cp-2", apply)?, &["rolled back to"])?;
