@@ -74,6 +74,8 @@ enum Command {
         options: Options,
     },
     /// Drain, reboot, check and uncordon all hosts: control-plane nodes one at a time, then workers in batches
+    ///
+    /// Draining deletes the data in emptyDir volumes.
     Reboot {
         /// Reboot only the hosts that have /run/reboot-required, or for which `dnf needs-restarting` asks for it
         #[arg(long)]

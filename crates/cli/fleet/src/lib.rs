@@ -33,5 +33,6 @@ pub use host::Host;
 pub use local::UNITS;
 pub use order::TrustAnchor;
 pub use plan::is_older_release;
+pub use report::version_of;
 pub use status::check;
 pub use transfer::PORT;

@@ -8,7 +8,7 @@ use serde_json::Value;
 
 use crate::cluster::Node;
 use crate::order::{Package, ReleaseChange, RolloutAction, TargetHost, TrustAnchor};
-use crate::report::{HostReport, HostTask};
+use crate::report::{HostReport, HostTask, version_of};
 
 const SHARED_KINDS: [&str; 3] = ["ClusterConfiguration", "KubeletConfiguration", "KubeProxyConfiguration"];
 const MAX_CONFIG_BYTES: usize = 128 << 10;
@@ -62,7 +62,7 @@ pub(crate) fn plan_rollout(pin: &TrustAnchor, action: &RolloutAction, nodes: &[N
                 plan.hosts
                     .insert(node.name.clone(), TargetHost { id: report.id.clone(), control_plane: node.control_plane });
                 plan.has_work |= work != HostTask::Nothing;
-                let running = report.installation.release.rsplit_once('-').map_or("", |(version, _)| version);
+                let running = version_of(&report.installation.release);
                 let is_older = matches!(work, HostTask::Apply { version, .. } if sort_key(version) < sort_key(running));
                 plan.is_downgrade |= is_older;
                 plan.without_wireguard
@@ -80,10 +80,9 @@ pub(crate) fn plan_rollout(pin: &TrustAnchor, action: &RolloutAction, nodes: &[N
     RolloutPlan { table: table::render(["NODE", "ROLE", "RELEASE", "PLAN"], rows.into_iter()), ..plan }
 }
 
-/// Whether a release, which is named `VERSION-DIGEST`, has an older package than `other`.
+/// Whether a release has an older package than `other`.
 pub fn is_older_release(release: &str, other: &str) -> bool {
-    let [version, other] = [release, other].map(|name| name.rsplit_once('-').unwrap_or_default().0);
-    sort_key(version) < sort_key(other)
+    sort_key(version_of(release)) < sort_key(version_of(other))
 }
 
 /// Orders versions by their numbers. A hyphen or a tilde starts a pre-release, which comes before the release.

@@ -1,6 +1,6 @@
 //! The report in a host's Node, and the work that an order requires of the host. Pure.
 
-use anyhow::{bail, ensure};
+use anyhow::ensure;
 use serde::{Deserialize, Serialize};
 
 use crate::order::{Package, PackageFormat, RolloutAction, TrustAnchor};
@@ -88,6 +88,11 @@ pub enum HostTask<'a> {
     },
 }
 
+/// Returns the version in the name of a release, which is `VERSION-DIGEST`.
+pub fn version_of(release: &str) -> &str {
+    release.rsplit_once('-').unwrap_or_default().0
+}
+
 impl Installation {
     /// Returns what the host must do for an action, or why it cannot take part.
     pub fn required_task<'a>(&'a self, action: &'a RolloutAction) -> anyhow::Result<HostTask<'a>> {
@@ -101,7 +106,7 @@ impl Installation {
             RolloutAction::Move { to } => {
                 ensure!(!self.kubernetes.is_empty(), "it runs an older release: upgrade it first");
                 // `kubeadm upgrade apply` would also start the installed package, which nobody ordered.
-                let is_running = self.release.rsplit_once('-').is_some_and(|(it, _)| it == self.package_version);
+                let is_running = version_of(&self.release) == self.package_version;
                 ensure!(is_running && !self.is_interrupted, "it does not run its installed package: upgrade it first");
                 return Ok(HostTask::Move { to });
             }
@@ -112,7 +117,8 @@ impl Installation {
             }
             RolloutAction::Cancel => return Ok(HostTask::Nothing),
         };
-        let Some((running, _)) = self.release.rsplit_once('-') else { bail!("it has no active release") };
+        let running = version_of(&self.release);
+        ensure!(!running.is_empty(), "it has no active release");
         let version = change.version.as_deref().unwrap_or(running);
         if version == running && change.config.is_none() && !self.is_interrupted {
             return Ok(HostTask::Nothing);

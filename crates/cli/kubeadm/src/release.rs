@@ -8,6 +8,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 use anyhow::Context;
+use fleet::version_of;
 use host_setup::files::{self, PRIVATE};
 use host_setup::system;
 use ring::digest::{SHA256, digest};
@@ -125,11 +126,6 @@ fn checksums(host: &Host) -> anyhow::Result<BTreeMap<String, String>> {
         }
     }
     Ok(all)
-}
-
-/// Returns the version in the name of a release.
-pub fn version_of(name: &str) -> &str {
-    name.rsplit_once('-').unwrap_or_default().0
 }
 
 /// Returns the release that a unit was started from. It stays there while later releases do not affect it.

@@ -227,7 +227,7 @@ impl Upgrade {
                 let (mut new, versions, ..) = target.read(&now, |all| all.diff)?;
                 super::set(&mut new.kubernetes_versions, &versions.map(|[_, target]| Versions::all(target)));
                 let release = Release::for_upgrade(&new)?;
-                let [old, new] = [running, &release.name].map(release::version_of);
+                let [old, new] = [running, &release.name].map(fleet::version_of);
                 if old != new {
                     println!("version\n- {old}\n+ {new}");
                 }
