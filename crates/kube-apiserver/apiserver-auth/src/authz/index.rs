@@ -1,12 +1,13 @@
-//! An index from users and groups to their RBAC rules. When an RBAC object changes, only its namespace is rebuilt, and
-//! unchanged objects are not decoded again.
+//! An index from users and groups to their RBAC rules. It follows the watch cache object by object, so the cost of a
+//! change does not grow with the number of roles and bindings.
 
-use std::collections::{BTreeSet, HashMap};
+use std::collections::HashMap;
 use std::sync::Arc;
 
 use apiserver_model::user::User;
 use apiserver_storage::cache::{Cache, Entry};
 use k8s_openapi::api::rbac::v1::{PolicyRule, RoleRef, Subject};
+use parking_lot::{RwLock, RwLockReadGuard, RwLockWriteGuard};
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
 
@@ -14,21 +15,38 @@ use serde::de::DeserializeOwned;
 const METRICS_READER: &str = "system:aggregated-metrics-reader";
 const BUILT_IN_METRICS_READER: &str = "coxswain:aggregated-metrics-reader";
 
-pub(crate) struct RbacCaches {
-    pub roles: Arc<Cache>,
-    pub cluster_roles: Arc<Cache>,
-    pub role_bindings: Arc<Cache>,
-    pub cluster_role_bindings: Arc<Cache>,
+/// The resources that the index is built from.
+pub(super) const RESOURCES: [&str; 4] = ["roles", "clusterroles", "rolebindings", "clusterrolebindings"];
+
+/// The index, and the caches of [`RESOURCES`].
+pub(super) struct Rbac {
+    caches: Vec<Arc<Cache>>,
+    index: RwLock<Index>,
 }
 
-impl RbacCaches {
-    pub fn versions(&self) -> [u64; 4] {
-        [&self.roles, &self.cluster_roles, &self.role_bindings, &self.cluster_role_bindings].map(|c| c.revision())
+impl Rbac {
+    pub fn new(caches: Vec<Arc<Cache>>) -> Self {
+        Self { caches, index: RwLock::default() }
+    }
+
+    /// Returns the index, after applying the changes that the caches have seen.
+    pub fn index(&self) -> RwLockReadGuard<'_, Index> {
+        let index = self.index.read();
+        if self.caches.iter().map(|cache| cache.revision()).eq(index.revisions) {
+            return index;
+        }
+        drop(index);
+        let mut index = self.index.write();
+        if !index.catch_up(&self.caches) {
+            // Each revision is read before the objects, so that a change in between is applied again later.
+            *index = Index { revisions: std::array::from_fn(|at| self.caches[at].revision()), ..Index::default() };
+            for (resource, cache) in RESOURCES.iter().zip(&self.caches) {
+                cache.all().iter().for_each(|entry| index.set(resource, &entry.key, Some(entry)));
+            }
+        }
+        RwLockWriteGuard::downgrade(index)
     }
 }
-
-/// By name: a decoded object and the revision it was decoded at.
-type DecodedByName<T> = HashMap<Box<str>, (u64, Arc<T>)>;
 
 /// The rules of a Role or a ClusterRole.
 #[derive(Deserialize)]
@@ -88,47 +106,53 @@ impl Grant {
 /// The roles and bindings of one namespace, or the cluster-scoped ones.
 #[derive(Debug, Default)]
 struct Scope {
-    roles: DecodedByName<Vec<PolicyRule>>,
-    bindings: DecodedByName<Grant>,
+    roles: HashMap<Box<str>, Arc<Vec<PolicyRule>>>,
+    bindings: HashMap<Box<str>, Arc<Grant>>,
     users: HashMap<String, Vec<Arc<Grant>>>,
     groups: HashMap<String, Vec<Arc<Grant>>>,
 }
 
-#[derive(Clone, Debug, Default)]
+#[derive(Debug, Default)]
 pub struct Index {
-    pub versions: [u64; 4],
-    cluster: Arc<Scope>,
-    namespaced: HashMap<Arc<str>, Arc<Scope>>,
+    /// The revisions of [`RESOURCES`] that have been applied.
+    revisions: [u64; 4],
+    cluster: Scope,
+    namespaced: HashMap<Box<str>, Scope>,
 }
 
 impl Index {
-    /// Returns the index of the current objects. The caller must have read `versions` before this call.
-    pub(crate) fn rebuild(&self, sources: &RbacCaches, versions: [u64; 4]) -> Self {
-        let (mut next, [roles, cluster_roles, bindings, cluster_bindings]) =
-            (Self { versions, ..self.clone() }, self.versions);
-        if [cluster_roles, cluster_bindings] != [versions[1], versions[3]] {
-            next.cluster =
-                self.cluster.rebuilt(&sources.cluster_roles.all(), &sources.cluster_role_bindings.all()).into();
-        }
-        for namespace in self
-            .changed_namespaces(&sources.roles, roles)
-            .union(&self.changed_namespaces(&sources.role_bindings, bindings))
-        {
-            let [roles, bindings] = [&sources.roles, &sources.role_bindings].map(|cache| cache.in_namespace(namespace));
-            let old = next.namespaced.remove(namespace).unwrap_or_default();
-            if !(namespace.is_empty() || roles.is_empty() && bindings.is_empty()) {
-                next.namespaced.insert(namespace.clone(), old.rebuilt(&roles, &bindings).into());
+    /// Applies the changes since the last call. Returns false if a cache no longer has all of them.
+    fn catch_up(&mut self, caches: &[Arc<Cache>]) -> bool {
+        for (at, cache) in caches.iter().enumerate() {
+            let (applied, revision) = (self.revisions[at], cache.revision());
+            if applied == revision {
+                continue;
             }
+            let Some(changed) = cache.changed_since(applied).filter(|_| applied < revision) else { return false };
+            changed.iter().for_each(|entry| self.set(RESOURCES[at], &entry.key, cache.get(&entry.key).as_deref()));
+            self.revisions[at] = revision;
         }
-        next
+        true
     }
 
-    /// The namespaces in which something may have changed since a revision.
-    fn changed_namespaces(&self, cache: &Cache, since: u64) -> BTreeSet<Arc<str>> {
-        let namespaces = |entries: Vec<Arc<Entry>>| entries.into_iter().map(|entry| entry.namespace().into());
-        match cache.changed_since(since) {
-            Some(changed) => namespaces(changed).collect(),
-            None => namespaces(cache.all()).chain(self.namespaced.keys().cloned()).collect(),
+    /// Replaces or removes the object with this key.
+    fn set(&mut self, resource: &str, key: &str, entry: Option<&Entry>) {
+        let (namespace, name) = key.split_once('/').unwrap_or(("", key));
+        let scope = match (resource.starts_with("cluster"), namespace) {
+            (true, _) => &mut self.cluster,
+            (false, "") => return,
+            (false, _) => self.namespaced.entry(namespace.into()).or_default(),
+        };
+        if resource.ends_with("bindings") {
+            let grant = |binding| Grant { binding, name: name.into(), namespace: namespace.into() };
+            scope.set_binding(name, entry.and_then(decode).map(grant));
+        } else if let Some(Role { rules }) = entry.and_then(decode) {
+            scope.roles.insert(name.into(), rules.unwrap_or_default().into());
+        } else {
+            scope.roles.remove(name);
+        }
+        if scope.roles.is_empty() && scope.bindings.is_empty() {
+            self.namespaced.remove(namespace);
         }
     }
 
@@ -137,7 +161,7 @@ impl Index {
         let scope = if kind == "ClusterRole" { &self.cluster } else { self.namespaced.get(namespace)? };
         let has_fallback = kind == "ClusterRole" && name == METRICS_READER;
         let fallback = || scope.roles.get(BUILT_IN_METRICS_READER).filter(|_| has_fallback);
-        scope.roles.get(name).or_else(fallback).map(|(_, rules)| rules)
+        scope.roles.get(name).or_else(fallback)
     }
 
     /// Returns the rules that a binding grants, or `None` if the role that it names does not exist.
@@ -153,15 +177,18 @@ impl Index {
 }
 
 impl Scope {
-    fn rebuilt(&self, roles: &[Arc<Entry>], bindings: &[Arc<Entry>]) -> Self {
-        let grant =
-            |entry: &Entry, binding| Grant { binding, name: entry.name().into(), namespace: entry.namespace().into() };
-        let (mut next, bindings) = (Self::default(), decode(bindings, &self.bindings, grant));
-        bindings.values().for_each(|(_, grant)| next.add(grant));
-        Self { roles: decode(roles, &self.roles, |_, role: Role| role.rules.unwrap_or_default()), bindings, ..next }
+    fn set_binding(&mut self, name: &str, grant: Option<Grant>) {
+        if let Some(old) = self.bindings.remove(name) {
+            self.change_subjects(&old, |grants| grants.retain(|other| !Arc::ptr_eq(other, &old)));
+        }
+        if let Some(new) = grant.map(Arc::new) {
+            self.change_subjects(&new, |grants| grants.push(new.clone()));
+            self.bindings.insert(name.into(), new);
+        }
     }
 
-    fn add(&mut self, grant: &Arc<Grant>) {
+    /// Changes the list of grants of each subject of a binding.
+    fn change_subjects(&mut self, grant: &Grant, change: impl Fn(&mut Vec<Arc<Grant>>)) {
         for subject in grant.binding.subjects.iter().flatten() {
             let (map, name) = match subject.kind.as_str() {
                 "User" => (&mut self.users, subject.name.clone()),
@@ -172,7 +199,11 @@ impl Scope {
                 }
                 _ => continue,
             };
-            map.entry(name).or_default().push(grant.clone());
+            let mut grants = map.remove(&name).unwrap_or_default();
+            change(&mut grants);
+            if !grants.is_empty() {
+                map.insert(name, grants);
+            }
         }
     }
 
@@ -182,29 +213,43 @@ impl Scope {
     }
 }
 
-fn decode<T: DeserializeOwned, U>(
-    entries: &[Arc<Entry>],
-    known: &DecodedByName<U>,
-    convert: impl Fn(&Entry, T) -> U,
-) -> DecodedByName<U> {
-    let one = |entry: &Arc<Entry>| {
-        if let Some((revision, decoded)) = known.get(entry.name()).filter(|(r, _)| *r == entry.revision) {
-            return Some((entry.name().into(), (*revision, decoded.clone())));
-        }
-        match entry.typed::<T>() {
-            Ok(typed) => Some((entry.name().into(), (entry.revision, Arc::new(convert(entry, typed))))),
-            Err(error) => {
-                tracing::error!(key = %entry.key, %error, "failed to decode RBAC object; it grants no permissions");
-                None
-            }
-        }
+fn decode<T: DeserializeOwned>(entry: &Entry) -> Option<T> {
+    let log = |error: &serde_json::Error| {
+        tracing::error!(key = %entry.key, %error, "failed to decode RBAC object; it grants no permissions");
     };
-    entries.iter().filter_map(one).collect()
+    entry.typed().inspect_err(log).ok()
 }
 
 #[cfg(test)]
 mod tests {
+    use apiserver_model::catalog::Catalog;
+    use apiserver_model::object::{self, EventType};
+    use serde_json::json;
+
     use super::*;
+
+    #[test]
+    fn a_changed_or_deleted_binding_leaves_nothing_behind() {
+        let catalog = Catalog::builtin();
+        let kind = catalog.find("rbac.authorization.k8s.io", "v1", "rolebindings").expect("built in");
+        let mut index = Index::default();
+        let mut bind = |key: &str, users: Option<&[&str]>| {
+            let entry = users.map(|users| {
+                let subjects = Vec::from_iter(users.iter().map(|name| json!({"kind": "User", "name": name})));
+                let stored = object::encode(&json!({"metadata": {}, "subjects": subjects, "roleRef": {}}));
+                Entry::decode(kind, EventType::Added, key, &stored, 1).expect("JSON").0
+            });
+            index.set("rolebindings", key, entry.as_ref());
+            let grants = |name: &str| index.grants(&User { name: name.into(), ..User::default() }, "n").count();
+            (["ann", "bob"].map(grants), index.namespaced.get("n").map(|scope| scope.users.len()))
+        };
+        assert_eq!(bind("n/one", Some(&["ann", "ann", "bob"])), ([2, 1], Some(2)));
+        assert_eq!(bind("n/two", Some(&["ann"])), ([3, 1], Some(2)));
+        assert_eq!(bind("other/one", Some(&["bob"])), ([3, 1], Some(2)));
+        assert_eq!(bind("n/one", Some(&["bob"])), ([1, 1], Some(2)));
+        assert_eq!(bind("n/two", None), ([0, 1], Some(1)));
+        assert_eq!(bind("n/one", None), ([0, 0], None));
+    }
 
     #[test]
     fn a_reason_names_the_subject_that_is_bound() {

@@ -20,15 +20,13 @@ use apiserver_model::blocking;
 use apiserver_model::config_file::Reloadable;
 use apiserver_model::egress::Dialer;
 use apiserver_model::user::{MASTERS, User};
-use apiserver_storage::cache::{Cache, Caches};
-use arc_swap::ArcSwap;
+use apiserver_storage::cache::Caches;
 use futures::FutureExt as _;
 use k8s_openapi::api::rbac::v1::PolicyRule;
-use parking_lot::Mutex;
 use tokio::sync::Semaphore;
 
 use self::chain::{AuthorizerType, Chain, Entry};
-use self::index::{Index, RbacCaches};
+use self::index::{Index, Rbac};
 use self::node::Nodes;
 
 pub use self::chain::Flags;
@@ -43,9 +41,7 @@ pub fn webhook_failure(decision: &Decision) -> Option<&str> {
 }
 
 pub struct Authorizer {
-    sources: RbacCaches,
-    index: ArcSwap<Index>,
-    rebuilding: Mutex<()>,
+    rbac: Arc<Rbac>,
     nodes: Arc<Nodes>,
     configured: Reloadable<Chain>,
 }
@@ -59,13 +55,8 @@ impl Authorizer {
         dialer: Dialer,
     ) -> anyhow::Result<Self> {
         const MISSING_KINDS: &str = "internal error: kinds required for authorization are not registered";
-        let cache = |path: &str| -> anyhow::Result<Arc<Cache>> { caches.get(path).cloned().context(MISSING_KINDS) };
-        let sources = RbacCaches {
-            roles: cache("roles")?,
-            cluster_roles: cache("clusterroles")?,
-            role_bindings: cache("rolebindings")?,
-            cluster_role_bindings: cache("clusterrolebindings")?,
-        };
+        let sources: Option<_> = index::RESOURCES.iter().map(|path| caches.get(path).cloned()).collect();
+        let rbac = Arc::new(Rbac::new(sources.context(MISSING_KINDS)?));
         let nodes = Arc::new(Nodes::new(caches).context(MISSING_KINDS)?);
         let configured = flags.build_chain(metrics, dialer)?;
         if configured.get().allows_all() {
@@ -74,29 +65,11 @@ impl Authorizer {
                  cluster; anonymous authentication is disabled"
             );
         }
-        Ok(Self { sources, index: ArcSwap::default(), rebuilding: Mutex::new(()), nodes, configured })
-    }
-
-    /// Returns the RBAC index, rebuilding it first if any RBAC object has changed.
-    fn rbac_index(&self) -> Arc<Index> {
-        let versions = self.sources.versions();
-        let index = self.index.load_full();
-        if index.versions == versions {
-            return index;
-        }
-        let _one = self.rebuilding.lock();
-        let index = self.index.load_full();
-        let versions = self.sources.versions();
-        if index.versions == versions {
-            return index;
-        }
-        let rebuilt = Arc::new(index.rebuild(&self.sources, versions));
-        self.index.store(rebuilt.clone());
-        rebuilt
+        Ok(Self { rbac, nodes, configured })
     }
 
     pub async fn decide_async(&self, user: &User, attrs: &Attributes) -> Decision {
-        decide(&self.configured.get().0, &self.rbac_index(), &self.nodes, user, attrs).await
+        decide(&self.configured.get().0, &self.rbac, &self.nodes, user, attrs).await
     }
 
     /// Decides synchronously, for the rare checks within a write. It blocks this thread while a webhook is called.
@@ -104,10 +77,10 @@ impl Authorizer {
         block_on_decision(self.decide_async(user, attrs))
     }
 
-    /// Returns a function that decides later or on another thread, by the roles as they are now.
+    /// Returns a function that decides later or on another thread.
     pub fn decision_fn(&self) -> impl Fn(&User, &Attributes) -> Decision + Send + Sync + use<> {
-        let (configured, index, nodes) = (self.configured.get(), self.rbac_index(), self.nodes.clone());
-        move |user, attrs| block_on_decision(decide(&configured.0, &index, &nodes, user, attrs))
+        let (configured, rbac, nodes) = (self.configured.get(), self.rbac.clone(), self.nodes.clone());
+        move |user, attrs| block_on_decision(decide(&configured.0, &rbac, &nodes, user, attrs))
     }
 
     pub fn authorize(&self, user: &User, attrs: &Attributes) -> Result<(), ApiError> {
@@ -136,23 +109,23 @@ impl Authorizer {
 
     /// Every rule that holds for a user in a namespace (and cluster-wide).
     pub(crate) fn rules_for(&self, user: &User, namespace: &str) -> Vec<PolicyRule> {
-        let index = self.rbac_index();
+        let index = self.rbac.index();
         index.grants(user, namespace).filter_map(|g| index.rules(g)).flat_map(|r| r.to_vec()).collect()
     }
 
     /// Describes the roles that are bound to the user but do not exist.
     pub fn missing_roles(&self, user: &User, namespace: &str) -> Option<String> {
-        let index = self.configured.get().has_rbac().then(|| self.rbac_index())?;
+        let index = self.configured.get().has_rbac().then(|| self.rbac.index())?;
         join_errors(index.grants(user, namespace).filter(|g| index.rules(g).is_none()).map(|g| g.missing()).collect())
     }
 
     /// The rules of a role, as a binding would grant them.
     pub fn role(&self, kind: &str, namespace: &str, name: &str) -> Option<Arc<Vec<PolicyRule>>> {
-        self.rbac_index().role(kind, namespace, name).cloned()
+        self.rbac.index().role(kind, namespace, name).cloned()
     }
 }
 
-async fn decide(configured: &[Entry], index: &Index, nodes: &Nodes, user: &User, attrs: &Attributes) -> Decision {
+async fn decide(configured: &[Entry], rbac: &Rbac, nodes: &Nodes, user: &User, attrs: &Attributes) -> Decision {
     if user.in_group(MASTERS) {
         return Decision::of(true, String::new());
     }
@@ -164,7 +137,7 @@ async fn decide(configured: &[Entry], index: &Index, nodes: &Nodes, user: &User,
                 Decision::of(error.is_none(), error.unwrap_or_default())
             }
             (AuthorizerType::Node, None) => continue,
-            (AuthorizerType::Rbac, _) => decide_by_rbac(index, user, attrs),
+            (AuthorizerType::Rbac, _) => decide_by_rbac(&rbac.index(), user, attrs),
             (AuthorizerType::Webhook(webhook), _) => {
                 Box::pin(webhook.decide(user, attrs, &entry.name, &entry.metrics)).await
             }
