@@ -10,7 +10,7 @@ use apiserver_model::http::accept::{Encoding, Shape};
 use apiserver_model::http::{reply, wire};
 use apiserver_model::object::{self, EventType};
 use apiserver_request::request::Request;
-use apiserver_storage::cache::{Entry, Event, Selection, WatchLost, message_frame};
+use apiserver_storage::cache::{Detail, Entry, Event, Selection, WatchLost, message_frame};
 use bytes::Bytes;
 use jiff::Timestamp;
 use schema::Node;
@@ -50,6 +50,11 @@ impl Encoder {
         let shape = request.accept.shape;
         let protobuf = request.accept.encoding == Encoding::Protobuf;
         Ok(Self { kind: kind.clone(), shape, protobuf, include: IncludeObject::parse(request)?, first: true })
+    }
+
+    /// Returns the part of each object that the frames contain.
+    pub fn detail(&self) -> Detail {
+        if matches!(self.shape, Shape::Metadata(_) | Shape::MetadataList(_)) { Detail::Metadata } else { Detail::Whole }
     }
 
     pub fn content_type(&self) -> &'static str {

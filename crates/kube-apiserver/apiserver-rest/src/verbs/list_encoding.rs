@@ -6,7 +6,7 @@ use apiserver_model::http::parts::ChunkedBody;
 use apiserver_model::http::reply::Payload;
 use apiserver_model::http::yaml;
 use apiserver_model::object;
-use apiserver_storage::cache::{Entry, Items};
+use apiserver_storage::cache::{Detail, Entry, Items};
 use bytes::Bytes;
 use features::Version;
 use jiff::Timestamp;
@@ -108,6 +108,7 @@ pub fn partial_metadata_prefix(api_version: &str) -> [&str; 3] {
 }
 
 pub fn partial_metadata_list(api_version: &'static str, list: &Value, items: Items) -> Payload {
+    let items = items.with_detail(Detail::Metadata);
     stream_assembled_items(&List::new("PartialObjectMetadataList", api_version, list), items, move |entry, text| {
         text.extend(partial_metadata_prefix(api_version));
         (entry.metadata(), "}")
@@ -131,6 +132,7 @@ pub fn table(
     include: IncludeObject,
 ) -> Payload {
     let (row, default_class) = (kind.row.clone(), effective_default_class(kind, &items));
+    let items = items.with_detail(if include == IncludeObject::Object { Detail::Whole } else { Detail::TableRow });
     stream_assembled_items(&Table::new(&row, api_version, list, [(); 0]), items, move |entry, text| {
         text.push_str(r#"{"cells":"#);
         if default_class.as_ref().is_some_and(|name| name != entry.name()) {

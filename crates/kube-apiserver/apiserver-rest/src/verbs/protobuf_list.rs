@@ -8,7 +8,7 @@ use apiserver_model::http::accept::META_V1_BETA1;
 use apiserver_model::http::parts::ChunkedBody;
 use apiserver_model::http::reply::Payload;
 use apiserver_model::http::wire::{METADATA, encode_with_schema, schema_by_name};
-use apiserver_storage::cache::{Entry, Items};
+use apiserver_storage::cache::{Detail, Entry, Items};
 use bytes::Bytes;
 use serde_json::Value;
 
@@ -27,8 +27,9 @@ pub fn list(kind: &Arc<Kind>, metadata: &Value, items: &Items) -> Option<Payload
 
 /// Encodes the items as a `PartialObjectMetadataList`.
 pub fn metadata_list(version: &str, metadata: &Value, items: &Items) -> Option<Payload> {
-    let length = items_length(items, Entry::metadata_message_length);
-    let messages = items.clone().map(|entry| entry.metadata_message());
+    let items = items.clone().with_detail(Detail::Metadata);
+    let length = items_length(&items, Entry::metadata_message_length);
+    let messages = items.map(|entry| entry.metadata_message());
     list_envelope(version, "PartialObjectMetadataList", metadata, length, messages)
 }
 

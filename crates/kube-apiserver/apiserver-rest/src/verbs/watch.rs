@@ -145,7 +145,7 @@ pub async fn watch(call: &Call<'_>) -> Result<Reply, ApiError> {
             if !options.bookmarks {
                 watcher.hold_history();
             }
-            let revision = revision.max(reached);
+            let (revision, initial) = (revision.max(reached), initial.with_detail(encoder.detail()));
             // Cloning the selection drops its spare capacity, which a long watch would otherwise keep.
             let mut session = Session::new(call, feed.clone(), watcher, selection.clone(), encoder, &options, revision);
             match initial.len() {

@@ -22,6 +22,9 @@ use super::outline;
 
 type Text = Box<str>;
 
+/// An object gets a summary if it is at least this many times as large.
+const MIN_SUMMARY_RATIO: usize = 8;
+
 const PARSE_EXPECTATION: &str = "an entry's body was parsed when the entry was made";
 
 #[derive(Debug)]
@@ -138,6 +141,21 @@ impl Entry {
             is_outdated: self.is_outdated,
             encodings: Encodings::default(),
         }
+    }
+
+    /// Returns a copy whose body ends after the metadata, unless the metadata is much of the body.
+    pub(super) fn summary(&self) -> Option<Self> {
+        let end = object::metadata_range(&self.body).end;
+        (end <= self.body.len() / MIN_SUMMARY_RATIO).then(|| self.with_body([&self.body[..end], b"}"].concat().into()))
+    }
+
+    /// Gives a summary the Table row of the `whole` object, if it has none. Returns whether it has the right one now.
+    pub(super) fn adopt_table_row(&self, row: &Arc<Resource>, whole: impl FnOnce() -> Arc<Self>) -> bool {
+        let line = &self.small_encodings().line;
+        if line.get(row).is_none() {
+            line.set_if_empty(row, row.table_line(&whole().value()));
+        }
+        line.get(row).is_some()
     }
 
     /// Returns the object in the API version of `row`, if that conversion is cached.

@@ -6,7 +6,7 @@ use apiserver_model::blocking;
 use apiserver_model::catalog::Kind;
 
 use super::Entry;
-use super::slot::{self, Slot};
+use super::slot::{self, Detail, Slot};
 
 /// A list of up to this many objects is unpacked up front, so that two-pass encoders do not unpack each object twice.
 pub(super) const MAX_UNPACKED: usize = 500;
@@ -59,14 +59,22 @@ pub struct Items {
     slots: std::vec::IntoIter<Slot>,
     /// The kind, which is needed to unpack objects. It is set only if any of them is compressed.
     packed_kind: Option<Arc<Kind>>,
+    detail: Detail,
 }
 
 impl Items {
     pub(super) fn new(kind: &Arc<Kind>, slots: Vec<Slot>) -> Self {
         let packed = slots.iter().filter(|slot| matches!(slot, Slot::Packed(_))).count();
         let is_short = (1..=MAX_UNPACKED).contains(&packed) && (packed == 1 || !slots.iter().any(Slot::is_large));
-        let items = Self { slots: slots.into_iter(), packed_kind: (packed > 0).then(|| kind.clone()) };
+        let items =
+            Self { slots: slots.into_iter(), packed_kind: (packed > 0).then(|| kind.clone()), detail: Detail::Whole };
         if is_short { items.into_vec().into() } else { items }
+    }
+
+    /// Lets the objects lack everything beyond `detail`, so that large ones stay compressed.
+    #[must_use]
+    pub fn with_detail(self, detail: Detail) -> Self {
+        Self { detail, ..self }
     }
 
     /// Returns whether each pass over the objects has to unpack them.
@@ -93,13 +101,13 @@ impl Items {
     }
 
     fn unpack(&self, slot: &Slot) -> Arc<Entry> {
-        slot.entry(self.packed_kind.as_ref().expect("set for compressed objects"))
+        slot.entry_with(self.packed_kind.as_ref().expect("set for compressed objects"), self.detail)
     }
 }
 
 impl From<Vec<Arc<Entry>>> for Items {
     fn from(entries: Vec<Arc<Entry>>) -> Self {
-        Self { slots: Vec::from_iter(entries.into_iter().map(Slot::Decoded)).into_iter(), packed_kind: None }
+        Self { slots: Vec::from_iter(entries.into_iter().map(Slot::Decoded)).into_iter(), ..Self::default() }
     }
 }
 

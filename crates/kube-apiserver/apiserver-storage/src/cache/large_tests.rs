@@ -69,3 +69,17 @@ fn the_values_of_other_secrets_are_not_decoded() {
     cache.apply(vec![RawChange { key: "a/x".to_owned(), revision: 1, value: Some(object::encode(&secret)) }]);
     assert!(cache.state.read().objects.first().is_some_and(|slot| !slot.is_large()));
 }
+
+#[test]
+fn metadata_and_table_rows_are_listed_without_the_releases() {
+    let cache = cache();
+    ["a/x", "a/y"].into_iter().for_each(|key| write(&cache, key, Some(100_000)));
+    let list = |detail| cache.snapshot(&Selection::default(), None, 0).items.with_detail(detail).into_vec();
+    let cells = |entry: &Entry| format!("{:?}", entry.table_row(&cache.kind.row));
+    let [whole, metadata, rows] = [Detail::Whole, Detail::Metadata, Detail::TableRow].map(list);
+    for (at, whole) in whole.iter().enumerate() {
+        assert_eq!([metadata[at].metadata(), rows[at].metadata()], [whole.metadata(), whole.metadata()]);
+        assert_eq!(cells(&rows[at]), cells(whole));
+        assert_eq!([whole, &metadata[at], &rows[at]].map(|entry| entry.body.len() > 1000), [true, false, false]);
+    }
+}

@@ -53,6 +53,7 @@ pub use self::items::{CachedObjectRef, Items};
 pub use self::pages::Snapshot;
 pub use self::resource_store::ResourceStore;
 pub use self::selection::Selection;
+pub use self::slot::Detail;
 pub use self::watcher::{Start, WatchLost, Watcher};
 
 /// Receives each event of the store watch, before its revision counts as reached. It must not block.

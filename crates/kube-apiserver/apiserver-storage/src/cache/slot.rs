@@ -44,7 +44,23 @@ pub(super) struct PackedEntry {
 enum Body {
     /// The body is compressed as its differences from a similar object.
     Similar(Packed),
-    Large(Box<CompressedJson>),
+    Large(Box<LargeBody>),
+}
+
+struct LargeBody {
+    json: CompressedJson,
+    /// The object's metadata alone, which most lists of such objects ask for.
+    summary: Option<Arc<Entry>>,
+}
+
+/// The part of each object that the reader of a list uses.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Detail {
+    #[default]
+    Whole,
+    Metadata,
+    /// The metadata and the Table row.
+    TableRow,
 }
 
 /// The information that selectors have without unpacking the body.
@@ -84,10 +100,11 @@ pub(super) fn pack_large(kind: &Kind, entry: &Arc<Entry>) -> Option<Slot> {
     if entry.body.len() < LARGE_BYTES || !is_rarely_read() {
         return None;
     }
+    let json = CompressedJson::compress_if_smaller(&entry.body)?;
     Some(Slot::Packed(Arc::new(PackedEntry {
         key: entry.key.clone(),
         revision: entry.revision,
-        body: Body::Large(CompressedJson::compress_if_smaller(&entry.body)?.into()),
+        body: Body::Large(Box::new(LargeBody { json, summary: entry.summary().map(Arc::new) })),
         summary: SelectorSummary::Index(Box::new(Indexer::default().index(entry))),
         decoded: Mutex::new(Arc::downgrade(entry)),
     })))
@@ -160,6 +177,19 @@ impl Slot {
         self.entry_if(kind, |_| true).expect("every entry is accepted")
     }
 
+    /// Like [`Self::entry`], but the result may lack everything beyond `detail`.
+    pub fn entry_with(&self, kind: &Kind, detail: Detail) -> Arc<Entry> {
+        if let Self::Packed(packed) = self
+            && let Body::Large(large) = &packed.body
+            && let Some(summary) = &large.summary
+            && detail != Detail::Whole
+            && (detail == Detail::Metadata || summary.adopt_table_row(&kind.row, || self.entry(kind)))
+        {
+            return summary.clone();
+        }
+        self.entry(kind)
+    }
+
     pub fn entry_if(&self, kind: &Kind, accept: impl Fn(&Entry) -> bool) -> Option<Arc<Entry>> {
         let packed = match self {
             Self::Decoded(entry) => return accept(entry).then(|| entry.clone()),
@@ -186,7 +216,7 @@ impl PackedEntry {
     fn decode(&self, kind: &Kind) -> Arc<Entry> {
         let body = Bytes::from(match &self.body {
             Body::Similar(packed) => packed.unpack(),
-            Body::Large(dense) => dense.unpack(),
+            Body::Large(large) => large.json.unpack(),
         });
         Arc::new(match self.index() {
             Some(index) => index.entry(&self.key, self.revision, body),
