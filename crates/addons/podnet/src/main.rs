@@ -23,7 +23,7 @@ fn main() -> anyhow::Result<()> {
         if load_balancer_only {
             return podnet::run::run_load_balancer_only(config, token).await;
         }
-        let outcome = podnet::run::run(config, token).await;
+        let outcome = Box::pin(podnet::run::run(config, token)).await;
         client::recorder::flush().await;
         outcome
     })

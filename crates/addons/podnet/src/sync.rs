@@ -4,9 +4,9 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use anyhow::Context;
-use futures::FutureExt;
+use futures::{FutureExt, TryFutureExt};
 use ipnet::IpNet;
-use netfilter::Iptables;
+use netfilter::{Iptables, LastCheck};
 use tokio::sync::Notify;
 
 use crate::bridge;
@@ -40,6 +40,7 @@ pub struct Network {
     random_fully: bool,
     /// The pod and cluster CIDRs of the iptables rules last written, for IPv4 and IPv6. `None` if they must be written.
     written: [Option<(IpNet, IpNet)>; 2],
+    last_checks: [LastCheck; 2],
 }
 
 impl Network {
@@ -63,6 +64,7 @@ impl Network {
             gate: None,
             random_fully,
             written: [None, None],
+            last_checks: Default::default(),
         })
     }
 
@@ -161,9 +163,10 @@ impl Network {
     pub async fn rules_present(&mut self) -> bool {
         let mut live = true;
         for (family, written) in self.written.iter_mut().enumerate().filter(|(_, written)| written.is_some()) {
-            match list_own_chains(iptables(family)).await {
-                Ok(save) if rules::are_rules_present(&save) => {}
-                Ok(_) => {
+            let check = list_own_chains(iptables(family)).map_ok(|save| rules::are_rules_present(&save));
+            match self.last_checks[family].unless_unchanged(check).await {
+                Ok(true) => {}
+                Ok(false) => {
                     tracing::warn!("pod network iptables rules were flushed by another process; restoring them");
                     live = false;
                     *written = None;

@@ -13,7 +13,7 @@ use std::time::Duration;
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::Service;
 use k8s_openapi::api::discovery::v1::EndpointSlice;
-use netfilter::{Error, conntrack};
+use netfilter::{Error, LastCheck, conntrack};
 use parking_lot::Mutex;
 use proxyrules::{Frontend, Mode, Model, ObservedChains, ServiceKey, SliceKey, StaleFlow, SyncCommands};
 use tokio::sync::Notify;
@@ -184,6 +184,7 @@ impl Proxier {
             let delay = RETRY_FIRST.saturating_mul(1 << failures.min(10)).min(RETRY_MAX);
             return tokio::time::sleep(delay).await;
         }
+        let mut last_check = LastCheck::default();
         loop {
             tokio::select! {
                 () = self.wake.notified() => return,
@@ -193,7 +194,7 @@ impl Proxier {
             // Retry the health check servers, because a port that was in use may be free now.
             service_health.reconcile_servers().await;
             let probe = self.model.lock().flush_check();
-            match self.kernel.is_intact(&probe).await {
+            match last_check.unless_unchanged(self.kernel.is_intact(&probe)).await {
                 Ok(true) => {}
                 Ok(false) => {
                     tracing::warn!("proxy rules were flushed by another process; restoring them");

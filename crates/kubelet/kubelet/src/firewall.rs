@@ -5,7 +5,7 @@
 
 use std::time::Duration;
 
-use netfilter::{Error, Iptables};
+use netfilter::{Error, Iptables, LastCheck};
 
 const FIREWALL: &str = "KUBE-KUBELET-FIREWALL";
 /// Add-ons look for this empty chain to choose between the legacy and nf_tables backends.
@@ -28,9 +28,9 @@ pub async fn ensure_chains() -> Result<(), Error> {
 
 /// Keeps the chains in place. Logs only the first of consecutive failures.
 pub(crate) async fn run() {
-    let mut is_failing = false;
+    let (mut is_failing, mut last_check) = (false, LastCheck::default());
     loop {
-        let result = ensure_chains().await;
+        let result = last_check.unless_unchanged(async { ensure_chains().await.map(|()| true) }).await;
         if let (Err(error), false) = (&result, is_failing) {
             tracing::warn!(%error, "failed to block outside traffic to 127.0.0.0/8; retrying every minute");
         }

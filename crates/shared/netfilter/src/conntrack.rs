@@ -14,7 +14,7 @@ use netlink_packet_netfilter::{NetfilterHeader, NetfilterMessage, NetfilterMessa
 use netlink_sys::Socket;
 
 /// From `linux/netlink.h`.
-const NETLINK_NETFILTER: i32 = 12;
+pub(crate) const NETLINK_NETFILTER: i32 = 12;
 const CTA_ID: u16 = 12;
 const CTA_ZONE: u16 = 18;
 const CTA_FILTER: u16 = 25;

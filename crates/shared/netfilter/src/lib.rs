@@ -4,10 +4,12 @@
 
 mod command;
 pub mod conntrack;
+mod generation;
 pub mod iptables;
 pub mod nft;
 #[cfg(feature = "testing")]
 pub mod testing;
 
 pub use command::Error;
+pub use generation::LastCheck;
 pub use iptables::{Capabilities, Iptables};

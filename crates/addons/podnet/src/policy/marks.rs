@@ -4,7 +4,7 @@
 //! because those filters outlast a rollback, and older releases rewrite the policy table.
 
 use anyhow::Context;
-use netfilter::nft;
+use netfilter::{LastCheck, nft};
 
 use super::render::{FAMILY, TABLE as POLICY_TABLE};
 use crate::vxlan::{PORT, VNI};
@@ -19,6 +19,7 @@ pub const TO_POD_MARK: u32 = 0x40;
 pub struct MarkTable {
     /// The table as nft listed it after it was written.
     listing: Option<String>,
+    last_check: LastCheck,
 }
 
 impl MarkTable {
@@ -34,7 +35,11 @@ impl MarkTable {
 
     /// Checks the table. If it has changed, the next [`Self::ensure`] writes it again.
     pub async fn is_intact(&mut self) -> anyhow::Result<bool> {
-        let is_intact = self.listing.is_none() || nft::list_table(FAMILY, TABLE).await? == self.listing;
+        if self.listing.is_none() {
+            return Ok(true);
+        }
+        let check = async { nft::list_table(FAMILY, TABLE).await.map(|listing| listing == self.listing) };
+        let is_intact = self.last_check.unless_unchanged(check).await?;
         self.listing.take_if(|_| !is_intact);
         Ok(is_intact)
     }

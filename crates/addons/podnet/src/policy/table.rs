@@ -3,7 +3,7 @@
 use std::fmt::Write;
 
 use anyhow::Context;
-use netfilter::nft;
+use netfilter::{LastCheck, nft};
 
 use super::render::{FAMILY, TABLE};
 
@@ -11,6 +11,7 @@ use super::render::{FAMILY, TABLE};
 pub struct Table {
     /// What was last written. `None` before the first sync, after a failed one, and after another process changed it.
     known: Option<AppliedTable>,
+    last_check: LastCheck,
 }
 
 #[derive(Debug)]
@@ -43,8 +44,11 @@ impl Table {
     /// Returns whether the table is unchanged. If not, the next sync writes it again.
     pub async fn is_intact(&mut self) -> anyhow::Result<bool> {
         let Some(AppliedTable { listing: Some(written), text: Some(text) }) = &self.known else { return Ok(true) };
-        let probe = map_check_script(text);
-        if read_table().await?.as_ref() != Some(written) || !(probe.is_empty() || nft::all_exist(&probe).await?) {
+        let check = async {
+            let (is_same, probe) = (read_table().await?.as_ref() == Some(written), map_check_script(text));
+            anyhow::Ok(is_same && (probe.is_empty() || nft::all_exist(&probe).await?))
+        };
+        if !self.last_check.unless_unchanged(check).await? {
             self.known = None;
         }
         Ok(self.known.is_some())
