@@ -219,12 +219,14 @@ install_packages() {
 }
 
 install_prerequisites() {
+    new_runtime=''
     missing="$(missing_packages)" tools="$(missing_volume_tools)"
     [ -n "$missing$tools" ] || return 0
     echo "Installing prerequisites:$missing$tools"
     before="$missing/$tools"
     ! has apt-get || apt-get -q update </dev/null 9<&- || true
-    for list in "$missing" "$tools"; do [ -z "$list" ] || install_packages "$list"; done
+    case "$missing " in *' containerd '*) new_runtime=crun ;; esac
+    for list in "$missing" "$tools" "$new_runtime"; do [ -z "$list" ] || install_packages "$list"; done
     missing="$(missing_packages)" tools="$(missing_volume_tools)"
     [ "$missing/$tools" = "$before" ] || changed=1
     for package in $missing $tools; do has apt-get || advise "$package"; done
@@ -242,6 +244,29 @@ start_containerd() {
     fi
     [ -S /run/containerd/containerd.sock ] || systemctl --quiet enable --now containerd ||
         die "containerd did not start: check 'journalctl -u containerd', then run this command again"
+    [ -z "$new_runtime" ] || select_crun
+}
+
+# select_crun: makes a new containerd use crun, which starts pods with half the CPU of runc, if a trial container starts.
+select_crun() {
+    config=/etc/containerd/config.toml
+    settings="$(cat "$config" 2>/dev/null || echo 'version = 2')"
+    case "$settings" in
+        *runtimes*) return 0 ;;
+        *'version = 2'*) plugin=io.containerd.grpc.v1.cri ;;
+        *'version = '[34]*) plugin=io.containerd.cri.v1.runtime ;;
+        *) return 0 ;;
+    esac
+    mkdir "$work/trial" && cp "$work/new/pause" "$work/trial"
+    ctr run --rm --runc-binary crun --rootfs "$work/trial" "crun-trial-$$" /pause -v </dev/null >/dev/null 2>&1 9<&- ||
+        { echo "Pods will run with runc, because a container did not start with crun." && return; }
+    table="plugins.\"$plugin\".containerd.runtimes.runc"
+    mkdir -p "${config%/*}"
+    printf '%s\n' "$settings" "[$table]" '  runtime_type = "io.containerd.runc.v2"' "[$table.options]" \
+        '  BinaryName = "crun"' >"$config.new"
+    mv -f "$config.new" "$config"
+    systemctl restart containerd || die "containerd did not restart: check 'journalctl -u containerd' and $config"
+    echo "Pods will run with crun."
 }
 
 # write_marked SOURCE TARGET: installs a configuration file, with this installation's paths for the package's.

@@ -22,7 +22,7 @@ fi
 [[ ! " $*" =~ \ --(cri-o|docker) ]] || export COXSWAIN_RUNTIMES=''
 # Image volumes and user namespaces need containerd 2.
 if [ -z "${COXSWAIN_RUNTIMES+given}" ]; then
-    runtime="$(need_containerd sid)" || die "failed to fetch containerd 2; set COXSWAIN_RUNTIMES='' to use the host's"
+    runtime="$(need_from sid containerd)" || die "failed to fetch containerd 2; set COXSWAIN_RUNTIMES='' to use the host's"
     export COXSWAIN_RUNTIMES="$runtime,$runtime,$runtime"
 fi
 [ -n "${BUILT:-}" ] || build_cluster

@@ -10,7 +10,7 @@ use anyhow::{Context as _, ensure};
 use sha2::{Digest as _, Sha256};
 
 use crate::cluster::{Cluster, Node};
-use crate::node_config::PAUSE_IMAGE;
+use crate::node_layout::PAUSE_IMAGE;
 use crate::oci::{BlobStore, Image, LayerEntry};
 use crate::steps::Steps;
 use crate::{host, image_archive, unit};

@@ -18,6 +18,7 @@ mod cni_results;
 pub mod config;
 mod container;
 mod container_nat;
+mod crun;
 mod data_dir;
 mod deferred;
 pub mod down;

@@ -9,11 +9,8 @@ use host_setup::files::{self, PRIVATE, PUBLIC_MODE};
 
 use crate::cluster::{Cluster, DNS_SERVICE_ADDRESS, Node, TEST_REGISTRY};
 use crate::config::{BuiltIn, NodeSettings};
-use crate::node_layout::{self, CNI_BIN, CNI_CONF, CRI_SOCKET, REGISTRIES};
-use crate::{node_programs, registries};
-
-/// The default sandbox image of containerd and of every kubelet. Our pause image is imported under this name.
-pub const PAUSE_IMAGE: &str = "registry.k8s.io/pause:3.10";
+use crate::node_layout::{self, CNI_BIN, CNI_CONF, CONTAINERD_CONFIG, CRI_SOCKET, PAUSE_IMAGE, REGISTRIES};
+use crate::{crun, node_programs, registries};
 
 /// Disables disk-based image garbage collection and eviction. The node shares the host's disk, whose usage says nothing
 /// about the node.
@@ -37,7 +34,7 @@ pub fn write(cluster: &Cluster, node: &Node) -> anyhow::Result<()> {
     }
     write_registries(cluster, &node.dir.join(REGISTRIES.on_host))?;
     let config = render_containerd_config(node) + &registries::auth_toml(&cluster.settings.registries);
-    files::write_if_changed(&node.dir.join("containerd/config.toml"), &config, PRIVATE)?;
+    files::write_if_changed(&node.dir.join(CONTAINERD_CONFIG), &config, PRIVATE)?;
     let (mut config, overrides) = (kubelet(cluster, node), NodeSettings::load(&cluster.dir)?.kubelet_config);
     if !overrides.is_empty() {
         let mut fields: serde_json::Map<_, _> = daemon::config::yaml(&config)?;
@@ -99,7 +96,7 @@ fn render_containerd_config(node: &Node) -> String {
         [node_layout::CONTAINERD_ROOT, node_layout::CONTAINERD_STATE, node_layout::CDI, CNI_CONF, REGISTRIES]
             .map(|dir| dir.path);
     let shim = node_programs::runtime_dir(node).map(|dir| dir.join("containerd-shim-runc-v2")).unwrap_or_default();
-    let shim = shim.display();
+    let (shim, binary) = (shim.display(), if crun::is_selected(node) { "crun" } else { "runc" });
     let [status, uid_map] =
         ["/proc/self/status", "/proc/self/uid_map"].map(|path| fs::read_to_string(path).unwrap_or_default());
     let restricts_oom_scores = !can_lower_oom_scores(&status, &uid_map);
@@ -144,6 +141,7 @@ disabled_plugins = [
 
     [plugins."io.containerd.grpc.v1.cri".containerd.runtimes.runc.options]
       Root = "{state}/runc"
+      BinaryName = "{binary}"
 "#
     )
 }

@@ -9,6 +9,12 @@ pub const READY_FILE: &str = "/run/coxswain-node-ready";
 /// The host's directories of programs and libraries. All but `/usr` may be links.
 pub const SYSTEM_DIRS: [&str; 5] = ["/usr", "/bin", "/sbin", "/lib", "/lib64"];
 
+/// The default sandbox image of containerd and of every kubelet. Our pause image is imported under this name.
+pub const PAUSE_IMAGE: &str = "registry.k8s.io/pause:3.10";
+
+/// containerd's configuration file, relative to the node's directory on the host.
+pub const CONTAINERD_CONFIG: &str = "containerd/config.toml";
+
 pub const CNI_BIN: &str = "/opt/cni/bin";
 pub const CRI_SOCKET: &str = "/run/containerd/containerd.sock";
 /// containerd's directories of downloaded blobs and of unpacked layers, in [`CONTAINERD_ROOT`].

@@ -7,7 +7,7 @@ use crate::cluster::Node;
 use crate::host;
 
 /// The host's programs that run inside nodes.
-const PROGRAMS: [&str; 6] = ["containerd", "containerd-shim-runc-v2", "ctr", "runc", "iptables", "nft"];
+const PROGRAMS: [&str; 7] = ["containerd", "containerd-shim-runc-v2", "ctr", "runc", "crun", "iptables", "nft"];
 
 /// The directory with the node's own containerd and shim, if it has one.
 ///

@@ -19,7 +19,7 @@ use crate::cluster::{Cluster, Node};
 use crate::config::NodeSettings;
 use crate::node_layout::{CNI_BIN, CONTAINERD_STATE, HOST, READY_FILE, STATE_DIRS, SYSTEM_DIRS};
 use crate::node_programs::program_dirs;
-use crate::{data_dir, node_cgroup, node_config};
+use crate::{crun, data_dir, node_cgroup, node_config};
 
 /// The host's configuration that those programs need. The rest of `/etc` is not visible in nodes.
 const SHARED_ETC_FILES: [&str; 17] = [
@@ -157,7 +157,10 @@ fn cgroup_entries(node: &Node) -> anyhow::Result<Vec<(PathBuf, MountEntry)>> {
     for hierarchy in hierarchies {
         // The node has no cgroup in a read-only hierarchy.
         let own = Some(hierarchy.join(&node.cgroup)).filter(|own| own.exists());
-        all.push((hierarchy.clone(), bind(own.unwrap_or(hierarchy), MsFlags::empty())?));
+        // crun refuses hybrid cgroups, which it recognizes by this path.
+        let is_moved = hierarchy.ends_with("unified") && crun::is_selected(node);
+        let target = if is_moved { top.join("v2") } else { hierarchy.clone() };
+        all.push((target, bind(own.unwrap_or(hierarchy), MsFlags::empty())?));
     }
     Ok(all)
 }

@@ -11,7 +11,10 @@ use crate::config::BuiltIn;
 use crate::node_config;
 use crate::steps::Steps;
 use crate::unit::{self, START_DEADLINE, Unit};
-use crate::{addons, data_dir, deferred, image_cache, images, migrate, network, preflight, readiness, security, units};
+use crate::{
+    addons, crun, data_dir, deferred, down, image_cache, images, migrate, network, preflight, readiness, security,
+    units,
+};
 
 /// This file exists from the first step until the last, so it remains if `up` is interrupted.
 const STARTING_MARKER_FILE: &str = "run/starting";
@@ -131,6 +134,18 @@ fn start_control_plane(steps: &mut Steps, cluster: &Cluster) -> anyhow::Result<(
     })
 }
 
+fn start_runtime(cluster: &Cluster, node: &Node) -> anyhow::Result<()> {
+    network::ensure_node(cluster, node)?;
+    crun::select_if_new(node)?;
+    node_config::write(cluster, node)?;
+    ensure_all(cluster, &units::node_runtime_units(cluster, node))
+}
+
+fn wait_for_runtime(cluster: &Cluster, node: &Node) -> anyhow::Result<()> {
+    let accepts_connections = || UnixStream::connect(node.containerd_socket()).is_ok();
+    units::containerd(cluster, node).wait(cluster, START_DEADLINE, accepts_connections)
+}
+
 /// Starts nodes and waits until they are Ready, in two steps. The control plane must be running.
 pub fn start_nodes(steps: &mut Steps, cluster: &Cluster, nodes: &[Node]) -> anyhow::Result<()> {
     let of_all = |component: &str| Vec::from_iter(nodes.iter().map(|node| node.unit_name(component)));
@@ -138,15 +153,15 @@ pub fn start_nodes(steps: &mut Steps, cluster: &Cluster, nodes: &[Node]) -> anyh
     let started = Timestamp::now();
     steps.step("start the nodes", cluster, &of_all("containerd"), || {
         data_dir::create_private_dirs(cluster)?;
-        for node in nodes {
-            network::ensure_node(cluster, node)?;
-            node_config::write(cluster, node)?;
-            ensure_all(cluster, &units::node_runtime_units(cluster, node))?;
-        }
+        nodes.iter().try_for_each(|node| start_runtime(cluster, node))?;
         nodes.iter().try_for_each(|node| {
-            let runtime = units::containerd(cluster, node);
-            runtime.wait(cluster, START_DEADLINE, || UnixStream::connect(node.containerd_socket()).is_ok())?;
+            wait_for_runtime(cluster, node)?;
             images::sync(cluster, node)?;
+            if !crun::confirm(node)? {
+                down::stop_node(cluster, node)?;
+                start_runtime(cluster, node)?;
+                wait_for_runtime(cluster, node)?;
+            }
             image_cache::attach(cluster, node);
             ensure_all(cluster, &units::node_daemons(cluster, node))
         })

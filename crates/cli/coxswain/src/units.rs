@@ -11,7 +11,7 @@ use host_setup::daemon_flags;
 use crate::cluster::{Cluster, DOMAIN, Node, Store, TEST_REGISTRY};
 use crate::config::BuiltIn;
 use crate::host::which;
-use crate::node_layout::{CNI_CONF, CNI_STATE, KUBELET};
+use crate::node_layout::{CNI_CONF, CNI_STATE, CONTAINERD_CONFIG, KUBELET};
 use crate::node_programs::runtime_dir;
 use crate::unit::{Namespaces, SUPERVISOR, Unit};
 use crate::{forward, security};
@@ -148,8 +148,7 @@ pub fn metrics(cluster: &Cluster) -> Unit {
 pub fn containerd(cluster: &Cluster, node: &Node) -> Unit {
     let own = runtime_dir(node).map(|dir| dir.join("containerd"));
     let program = own.or_else(|| which("containerd")).unwrap_or_else(|| "/usr/bin/containerd".into());
-    let unit =
-        Unit::new(node.unit_name("containerd"), program).arg("--config").arg(node.dir.join("containerd/config.toml"));
+    let unit = Unit::new(node.unit_name("containerd"), program).arg("--config").arg(node.dir.join(CONTAINERD_CONFIG));
     Unit { env: proxy_variables(cluster), ..unit.in_namespaces(Namespaces::Node(node.clone())) }
 }
 

@@ -38,10 +38,13 @@ pub fn installer_serves_a_deployment_on_debian_13(h: &Hosts) -> anyhow::Result<(
         h.sh(host, &format!("systemctl start dbus systemd-logind\n{RESTRICT_OOM_SCORES}"))?;
     }
 
+    // crun refuses hybrid cgroups. node-1 has a broken crun, which the package does not replace.
+    h.sh("cp-1", "umount --lazy /sys/fs/cgroup/unified || true")?;
+    h.sh("node-1", "ln -s /bin/false /usr/local/bin/crun")?;
     let output = h.sh("cp-1", &format!("{INSTALL} init --config /mnt/shared/kubeadm.yaml"))?;
-    contains(&output, &["Installing prerequisites: containerd iptables iproute2 nftables"])?;
+    contains(&output, &["Installing prerequisites: containerd iptables iproute2 nftables", "will run with crun"])?;
     let (_, join) = output.rsplit_once("kubeadm ").context("it prints how to join")?;
-    h.sh("node-1", &format!("{INSTALL} {join}"))?;
+    contains(&h.sh("node-1", &format!("{INSTALL} {join}"))?, &["will run with runc"])?;
     let versions = "systemctl show -p Version; iptables --version; nft --version; kubectl get nodes -o wide";
     let versions = h.sh("cp-1", versions)?;
     contains(&versions, &["Version=257", "Debian GNU/Linux 13", "containerd://1.7"])?;
@@ -55,6 +58,7 @@ pub fn installer_serves_a_deployment_on_debian_13(h: &Hosts) -> anyhow::Result<(
     h.sh("cp-1", &format!("{DEPLOY}\n{CLIENT}; systemctl start kube-backup"))?;
     let works = format!("{SERVES}; {FROM_CLIENT}; kubectl top pod client");
     h.awaits("cp-1", &works)?;
+    h.sh("cp-1", "crun --root /run/containerd/runc/k8s.io list | grep running")?;
     h.awaits("node-1", "systemd-inhibit --list | grep kubelet")?;
     well(h)?;
     HOSTS.into_iter().try_for_each(|host| h.power_off(host).and_then(|()| h.boot(host)))?;

@@ -7,7 +7,7 @@ root="$1" draft="$1.draft"
 
 # shellcheck disable=SC2016 # apt expands this.
 mirror="$(apt-get indextargets --no-release-info --format '$(REPO_URI)' | grep -m1 '/debian/$')"
-prerequisites='containerd containernetworking-plugins iproute2 iptables kmod nftables'
+prerequisites='containerd containernetworking-plugins crun iproute2 iptables kmod nftables'
 mkdir -p "$(dirname "$root")"
 rm -rf --one-file-system "$draft"
 # shellcheck disable=SC2016 # The hooks' shell expands $1.
