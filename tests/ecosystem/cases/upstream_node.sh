@@ -11,20 +11,7 @@ cp -al "$ours" programs
 rm programs/{kubelet,kube-proxy}
 cp "$addons/bin/kube-proxy" programs
 cp "$addons/bin/kubelet" programs/upstream-kubelet
-cat >programs/kubelet <<'END'
-#!/bin/bash -e
-# The kubelet sets these sysctls, which belong to the whole machine, so it gets copies.
-for key in vm/{overcommit_memory,panic_on_oom} kernel/{panic,panic_on_oops,keys/root_maxkeys,keys/root_maxbytes}; do
-    copy="$(mktemp)"
-    cat "/proc/sys/$key" >"$copy"
-    mount --bind "$copy" "/proc/sys/$key"
-done
-# Unlike ours, it does not create its cgroupRoot.
-root="$(sed -n 's/^cgroupRoot: //p' "${0%/*}/../c/default/nodes/$HOSTNAME/kubelet.yaml")"
-for hierarchy in $(findmnt -n -l -t cgroup,cgroup2 -o TARGET); do mkdir -p "$hierarchy$root"; done
-exec "${0%/*}/upstream-kubelet" "$@"
-END
-chmod 755 programs/kubelet
+cp "$checkout/tests/peers/kubelet.sh" programs/kubelet
 PATH="$work/programs:$PATH"
 start_cluster --kubernetes-version 1.36 --nodes 2 \
     --node-subnet 172.30.188.0/24 --pod-subnet 10.188.0.0/16 --extra-arg kube-proxy=--conntrack-max-per-core=0
