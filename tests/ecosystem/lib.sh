@@ -67,3 +67,13 @@ install_chart() {
     helm install "$1" "$addons/charts/$1" --wait --timeout 2m "${@:2}" ||
         fail "$(coxswain node exec node-1 sh -c 'tail /var/log/containers/*')"
 }
+
+# timed NAME COMMAND...: runs the command, and records its seconds for `median`.
+timed() {
+    local started="$EPOCHREALTIME"
+    "${@:2}"
+    jq -n "$EPOCHREALTIME - $started" | tee -a "$1.seconds"
+}
+
+# median NAME
+median() { jq -s 'sort | .[length / 2 | floor] * 100 | round / 100' "$1.seconds"; }

@@ -2,12 +2,24 @@
 # cert-manager issues certificates from a CA of its own.
 
 install_cert_manager() {
+    load_cert_manager_images
+    deploy_cert_manager
+    create_ca
+}
+
+load_cert_manager_images() {
     local name
     for name in controller webhook cainjector startupapicheck; do
         program_image "quay.io/jetstack/cert-manager-$name:v1.21.1" "cert-manager-$name"
     done
+}
+
+deploy_cert_manager() {
     helm install cert-manager "${addons:?}/charts/cert-manager" --namespace cert-manager --create-namespace \
         --set crds.enabled=true --wait --timeout 10m
+}
+
+create_ca() {
     kubectl apply -f - <<END
 apiVersion: cert-manager.io/v1
 kind: ClusterIssuer

@@ -1,9 +1,11 @@
 # shellcheck shell=bash
-# Helpers for the files in this directory. Each of those installs one product and checks what it does.
+# The kubeadm hosts for the files in this directory. Each of those installs one product and checks what it does.
 # shellcheck source=tests/ecosystem/kubeadm_hosts.sh
 . "${checkout:?}/tests/ecosystem/kubeadm_hosts.sh"
 # shellcheck source=tests/ecosystem/cni.sh
 . "$checkout/tests/ecosystem/cni.sh"
+# shellcheck source=tests/ecosystem/production/helpers.sh
+. "$checkout/tests/ecosystem/production/helpers.sh"
 
 # The address at which hosts and pods reach the servers that a case starts.
 export outside=172.31.0.1
@@ -17,40 +19,3 @@ stop_servers() {
 trap 'save_pod_logs; stop_servers; remove_cluster' EXIT
 
 step() { echo "=== $* (after $SECONDS s)"; }
-
-# patiently COMMAND...: the command succeeds within 10 minutes. Crashed containers wait up to 5 minutes to restart.
-patiently() {
-    local deadline=$((SECONDS + 600))
-    while [ "$SECONDS" -lt "$deadline" ]; do
-        if "$@" >/dev/null 2>&1; then return; fi
-        sleep 5
-    done
-    "$@"
-}
-
-# add_program PROGRAM PATH: adds a program of $addons/bin to the next image.
-add_program() { install -D "$addons/bin/$1" "root$2"; }
-
-# add_package NAME: adds an unpacked package of $addons/debian to the next image.
-add_package() { mkdir -p root && cp -a "$addons/debian/$1/usr" root; }
-
-# finish_image IMAGE UID [ENTRYPOINT...]: loads the image on the workers, or on $image_hosts.
-finish_image() {
-    local hosts
-    read -ra hosts <<<"${image_hosts:-node-1 node-2}"
-    mkdir -p root/etc && mkdir -m 1777 root/tmp
-    printf '%s\n' 'root:x:0:0::/tmp:/bin/sh' "${user_name:-user}:x:$2:$2::/tmp:/bin/sh" >root/etc/passwd
-    image_user="$2" image_archive "$1" root "${@:3}" | load_archive
-    rm -r root
-}
-
-# program_image IMAGE PROGRAM [PATH]: loads an image that runs the program.
-program_image() {
-    add_program "$2" "${3:-/$2}"
-    finish_image "$1" 65534 "${3:-/$2}"
-}
-
-all_pods_are_ready() {
-    kubectl get pods -A -o json | jq -e '[.items[] | select(.status.phase != "Succeeded")
-        | select(any(.status.conditions[]?; .type == "Ready" and .status == "True") | not) | .metadata.name] | ., . == []'
-}

@@ -4,6 +4,12 @@
 rows=0
 
 install_postgres() {
+    load_postgres_images
+    deploy_postgres_operator
+    create_database
+}
+
+load_postgres_images() {
     local program
     add_program cloudnative-pg "/operator/manager_$(dpkg --print-architecture)"
     ln -s "operator/manager_$(dpkg --print-architecture)" root/manager
@@ -12,9 +18,15 @@ install_postgres() {
     mkdir -p root/usr/local/bin
     for program in root/usr/lib/postgresql/15/bin/*; do ln -s "${program#root}" root/usr/local/bin; done
     user_name=postgres finish_image coxswain.test/postgresql:15 26
+}
+
+deploy_postgres_operator() {
     # There is no registry to pull from.
     sed 's/imagePullPolicy: Always/imagePullPolicy: IfNotPresent/' "${addons:?}/cloudnative-pg/manifest.yaml" |
         kubectl apply --server-side -f -
+}
+
+create_database() {
     cat >database.yaml <<END
 apiVersion: postgresql.cnpg.io/v1
 kind: Cluster
