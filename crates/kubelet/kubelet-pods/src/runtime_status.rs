@@ -122,7 +122,10 @@ impl PodRuntimeObserver {
             Some(known) => known.clone(),
             None if ready => {
                 let Some(ips) = addresses(deps.cri(), &found.id).await? else { return Ok(None) };
-                self.addresses.insert(found.id.clone(), ips.clone());
+                // cri-dockerd lists a sandbox as ready before it has an address.
+                if !ips.is_empty() {
+                    self.addresses.insert(found.id.clone(), ips.clone());
+                }
                 ips
             }
             None => Vec::new(),

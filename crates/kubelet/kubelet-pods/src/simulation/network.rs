@@ -23,6 +23,8 @@ pub struct Network {
     pub allocations: BTreeMap<String, String>,
     /// The address that each sandbox was given, by ID.
     pub addresses: BTreeMap<String, String>,
+    /// Hides the addresses while a sandbox is being created, which cri-dockerd already lists as ready.
+    pub reports_addresses_late: bool,
 }
 
 impl Network {

@@ -150,6 +150,16 @@ fn a_deletion_runs_each_hook_once() {
 }
 
 #[test]
+fn a_sandbox_that_was_seen_before_it_had_an_address_is_kept() {
+    let mut node = Node::new(pod("Never", &[])).change(|world| world.network.reports_addresses_late = true);
+    for _ in 0..500 {
+        node = node.run_for(SECOND / 100);
+        node.kubelet.pods.wake_all();
+    }
+    node.run_for(STAGE).assert_outcome("Running Ready a(postStart)=running");
+}
+
+#[test]
 fn a_clean_exit_succeeds_at_shutdown_and_fails_at_eviction() {
     restart_at_every_step(|| running("Never", &[]).evict("Terminated"), "Succeeded a(postStart,preStop)=0");
     restart_at_every_step(|| running("Never", &[]).evict("Evicted"), "Failed a(postStart,preStop)=0");

@@ -198,7 +198,9 @@ fn list_sandboxes(world: &World, request: ListPodSandboxRequest) -> ListPodSandb
 fn sandbox_status(world: &World, request: PodSandboxStatusRequest) -> Result<PodSandboxStatusResponse> {
     let found = world.sandboxes.get(&request.pod_sandbox_id).cloned();
     let PodSandbox { id, state, labels, .. } = found.ok_or_else(|| Status::not_found(request.pod_sandbox_id))?;
-    let network = Some(PodSandboxNetworkStatus { ip: world.network.addresses[&id].clone(), ..Default::default() });
+    let is_known = !(world.network.reports_addresses_late && world.in_flight.contains(&"run_pod_sandbox"));
+    let network =
+        is_known.then(|| PodSandboxNetworkStatus { ip: world.network.addresses[&id].clone(), ..Default::default() });
     let status = Some(PodSandboxStatus { id, state, labels, network, ..Default::default() });
     Ok(PodSandboxStatusResponse { status, ..Default::default() })
 }
