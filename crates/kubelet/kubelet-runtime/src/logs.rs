@@ -224,7 +224,10 @@ impl Reader {
             self.backlog.pop_front();
             self.pending.clear();
         }
-        self.file.read(buffer)
+        let position = self.file.get_mut().stream_position()?;
+        let count = self.file.read(buffer)?;
+        // The check follows the read, because bytes that were read after a truncation are from another position.
+        if self.path.is_symlink() && self.follow_truncation(position)? { self.read(buffer) } else { Ok(count) }
     }
 
     /// The next chunk for the client; `None` at the end of the file.
@@ -254,7 +257,7 @@ impl Reader {
     pub fn follow_rotation(&mut self) -> std::io::Result<bool> {
         let Ok(named) = std::fs::metadata(&self.path) else { return Ok(false) };
         if named.ino() == self.file.get_ref().metadata()?.ino() {
-            return self.follow_truncation(named.len());
+            return Ok(false);
         }
         let (file, mut newer) = rotated_logs::open_with_rotated(&self.path)?;
         let predecessor = newer.back().cloned();
@@ -274,18 +277,16 @@ impl Reader {
         Ok(true)
     }
 
-    /// Continues in the rotated copy, if the log was copied and then truncated to `length` bytes.
-    fn follow_truncation(&mut self, length: u64) -> std::io::Result<bool> {
-        let position = self.file.get_mut().stream_position()?;
-        if length >= position {
-            return Ok(false);
-        }
-        let (file, mut newer) = rotated_logs::open_with_rotated(&self.path)?;
-        let predecessor = newer.back().cloned();
+    /// Continues at `position` of the rotated copy, if Docker's log was copied and then truncated.
+    fn follow_truncation(&mut self, position: u64) -> std::io::Result<bool> {
+        // The log is gone once its container has been removed.
+        let Ok((file, mut newer)) = rotated_logs::open_with_rotated(&self.path) else { return Ok(false) };
         newer.retain(|rotated| Some(rotated) > self.predecessor.as_ref());
-        let mut already_read = newer.front().map_or(0, |copy| copy.lines_within(position));
+        let Some(copy) = newer.front() else { return Ok(false) };
+        let mut already_read = copy.lines_within(position);
+        self.predecessor = newer.back().cloned();
         self.backlog.extend(newer.into_iter().map(|rotated| (rotated, std::mem::take(&mut already_read))));
-        (self.file, self.predecessor) = (file.take(u64::MAX), predecessor);
+        self.file = file.take(if self.follows() { u64::MAX } else { 0 });
         self.pending.clear();
         Ok(true)
     }
@@ -373,20 +374,29 @@ mod tests {
     }
 
     #[test]
-    fn dockers_log_is_followed_through_a_truncation() {
-        let dir = tempfile::tempdir().expect("a temporary directory");
-        let line = |text: &str| {
-            serde_json::json!({"log": text, "stream": "stdout", "time": "2026-01-01T00:00:01Z"}).to_string() + "\n"
+    fn dockers_log_is_followed_through_truncations() -> std::io::Result<()> {
+        let dir = tempfile::tempdir()?;
+        let write = |name: &str, texts: &[&str]| {
+            let line = |text| serde_json::json!({"log": text, "stream": "stdout", "time": "2026-01-01T00:00:01Z"});
+            std::fs::write(dir.path().join(name), String::from_iter(texts.iter().map(|it| format!("{}\n", line(it)))))
         };
-        let (path, first) = (dir.path().join("0.log"), line("o") + &line("ne\n"));
-        std::fs::write(&path, &first).expect("writable");
-        let mut reader = Reader::open(path.clone(), Options { follow: true, ..Options::default() }).expect("readable");
-        assert_eq!(reader.next_chunk().expect("read").as_deref(), Some(&b"one\n"[..]));
-        std::fs::write(dir.path().join("0.log.1"), first + &line("two\n")).expect("writable");
-        std::fs::write(&path, line("three\n")).expect("writable");
-        assert!(reader.follow_rotation().expect("truncated"));
-        let rest = Vec::from_iter(std::iter::from_fn(|| reader.next_chunk().expect("read")));
-        assert_eq!(rest.concat(), b"two\nthree\n");
+        write("docker", &["o", "ne\n"])?;
+        std::os::unix::fs::symlink("docker", dir.path().join("0.log"))?;
+        let mut reader = Reader::open(dir.path().join("0.log"), Options { follow: true, ..Options::default() })?;
+        let mut next = || reader.next_chunk().map(Option::unwrap_or_default);
+        assert_eq!(next()?, "one\n");
+        // The copy exists a moment before the truncation.
+        write("0.log.1", &["o", "ne\n"])?;
+        assert_eq!(next()?, "");
+        // The log has already grown past the reader's position.
+        write("0.log.1", &["o", "ne\n", "two\n"])?;
+        write("docker", &["three\n", "four\n", "five\n"])?;
+        assert_eq!(next()?, "two\n");
+        // The reader has not read from the log since the first truncation.
+        write("0.log.2", &["three\n", "four\n", "five\n"])?;
+        write("docker", &["six\n"])?;
+        assert_eq!([next()?, next()?, next()?], ["three\nfour\nfive\n", "six\n", ""]);
+        Ok(())
     }
 
     #[test]

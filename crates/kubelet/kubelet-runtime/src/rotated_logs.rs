@@ -81,5 +81,8 @@ pub fn open_with_rotated(log: &Path) -> io::Result<(File, VecDeque<RotatedLog>)>
     let file = File::open(log).or_else(|error| File::open(list(log)?.pop_last().ok_or(error)?.0))?;
     let inode = file.metadata()?.ino();
     let is_open = |found: Metadata| found.ino() == inode;
-    Ok((file, list(log)?.into_iter().take_while(|it| !it.0.metadata().is_ok_and(is_open)).collect()))
+    let mut rotated = VecDeque::from_iter(list(log)?.into_iter().take_while(|it| !it.0.metadata().is_ok_and(is_open)));
+    // Docker's log is a link. It is copied first, and truncated a moment later.
+    rotated.pop_back_if(|newest| log.is_symlink() && newest.is_copy_of(&file));
+    Ok((file, rotated))
 }
