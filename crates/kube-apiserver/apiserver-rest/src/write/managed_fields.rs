@@ -258,7 +258,12 @@ pub fn applied(
     let name =
         format!("{}/{}; {}, Kind={}", meta::namespace(config), meta::name(config), writing.api_version, row.kind);
     let (mut object, mut managed) = outcome.map_err(|error| error.into_api_error(&name))?;
-    super::rollout_strategy::drop_defaulted_parameters(&row.group, &row.kind, &mut object, &mut managed);
+    super::rollout_strategy::drop_defaulted_parameters(
+        (&row.group, &row.kind),
+        (&writing.manager, config),
+        &mut object,
+        &mut managed,
+    );
     if migrates {
         update_last_applied(&mut object, config);
     }

@@ -319,7 +319,8 @@ async fn an_apply_leaves_rolling_updates_unless_a_user_set_their_parameters() {
     ] {
         let all = format!("/apis/apps/v1/namespaces/default/{}s", kind.to_lowercase());
         let changed = if kind == "Deployment" { json!({"maxSurge": 3}) } else { json!({"partition": 3}) };
-        for (name, expected) in [("applied", 200), ("created", 200), ("shared", 422), ("patched", 422)] {
+        for (name, expected) in [("applied", 200), ("nulled", 200), ("created", 200), ("shared", 422), ("patched", 422)]
+        {
             let (path, mut object) = (format!("{all}/{name}"), deployment(name));
             object["kind"] = kind.into();
             let first = match name {
@@ -335,6 +336,9 @@ async fn an_apply_leaves_rolling_updates_unless_a_user_set_their_parameters() {
                 assert_eq!(c.patch(&path, "merge", &json!({"spec": {field: {"rollingUpdate": changed}}})).await.0, 200);
             }
             object["spec"][field] = json!({"type": other_type});
+            if name == "nulled" {
+                object["spec"][field]["rollingUpdate"] = Value::Null;
+            }
             let (code, got) = apply(&c, &path, "fieldManager=one&force=true", &object).await;
             assert_eq!(code, expected, "{kind} {name}: {got}");
             assert!(code != 200 || !got.to_string().contains("rollingUpdate"), "{got}");
