@@ -340,11 +340,11 @@ fn write_pair(base: &Path, pair: &CertAndKey) -> anyhow::Result<()> {
     files::write(&suffixed(base, "crt"), &pair.cert_pem, PUBLIC_MODE)
 }
 
-/// Returns the decoded value of a base64 field in a kubeconfig.
+/// Returns the decoded value of a base64 field of the first cluster or user in a kubeconfig that has it.
 pub fn data(kubeconfig: &str, name: &str) -> Option<String> {
-    let line =
-        daemon::config::lines(kubeconfig).find_map(|line| line.trim().strip_prefix(name)?.strip_prefix("-data: "))?;
-    String::from_utf8(gosyntax::base64(line).ok()?).ok()
+    let (config, field): (serde_json::Value, _) = (daemon::config::yaml(kubeconfig).ok()?, format!("{name}-data"));
+    let in_list = |kind: &str| config[format!("{kind}s")].as_array()?.iter().find_map(|it| it[kind][&field].as_str());
+    String::from_utf8(gosyntax::base64(in_list("cluster").or_else(|| in_list("user"))?).ok()?).ok()
 }
 
 /// Returns the client certificate and key that a kubeconfig embeds.
@@ -460,5 +460,16 @@ mod tests {
         std::fs::write(dirs.certs.join("other.crt"), "").expect("writable");
         assert_eq!(each_expiration(&dirs).iter().flatten().count(), count);
         assert!(expirations(&dirs).is_err());
+    }
+
+    #[test]
+    fn a_kubeconfig_is_read_in_any_style() {
+        for text in [
+            r#"{"users": [{"user": {"client-key-data": "a2V5"}}]}"#,
+            "users:\r\n- user:\r\n    client-key-data: 'a2V5'\r\n",
+            "users:\n- user:\n    client-key-data: |\n      a2\n      V5\n",
+        ] {
+            assert_eq!(data(text, "client-key").as_deref(), Some("key"), "{text}");
+        }
     }
 }

@@ -110,6 +110,13 @@ fn transport_error(error: &(dyn std::error::Error + 'static)) -> Error {
     let chain = || std::iter::successors(Some(error), |error| error.source());
     Error::Transport(match chain().find(|error| error.is::<client::outbound::CredentialError>()) {
         Some(error) => error.to_string(),
-        None => format!("failed to reach the API server: {}", chain().last().unwrap_or(error)),
+        None => unreachable_message(&chain().last().unwrap_or(error).to_string()),
     })
+}
+
+fn unreachable_message(cause: &str) -> String {
+    const WRONG_CLOCK: &str = ": this host's clock is behind, or the cluster's certificates were issued while its clock \
+        was ahead. Correct the clock, and then restart the cluster's hosts, or run `coxswain down` and `up`";
+    let is_early = ["NotValidYet", "not valid yet"].iter().any(|words| cause.contains(words));
+    format!("failed to reach the API server: {cause}{}", if is_early { WRONG_CLOCK } else { "" })
 }

@@ -38,12 +38,15 @@ impl Host {
     pub fn load_config_text(&mut self, text: &str, purpose: ConfigCommand) -> anyhow::Result<RunOptions> {
         let (mut run, mut joining, mut resetting) = (RunOptions::default(), None, Default::default());
         let (mut upgrading, mut configures_podnet, mut kubernetes_version) = (Default::default(), false, None);
+        let mut has_cluster = false;
         for document in migrate(text)? {
-            let mut any: Value = parse(&document)?;
-            if any["kubernetesVersion"].is_number() {
-                any["kubernetesVersion"] = parse::<VersionText>(&document)?.kubernetes_version.into();
-            }
+            let any = parse_untyped(&document)?;
             let kind = any["kind"].as_str().unwrap_or_default();
+            let is_repeated = kind == "ClusterConfiguration" && std::mem::replace(&mut has_cluster, true);
+            ensure!(!is_repeated, "there are two documents of kind {kind}: merge them");
+            if any["apiVersion"] == API_VERSION {
+                check_flag_names(&any)?;
+            }
             match (any["apiVersion"] == API_VERSION, kind) {
                 (true, "ClusterConfiguration") => self.cluster = decode::<Cluster>(&document)?.inherit(&self.cluster),
                 (true, "InitConfiguration") => {
@@ -65,7 +68,6 @@ impl Host {
                 ),
             }
             if any["apiVersion"] == API_VERSION {
-                check_flag_names(&any)?;
                 ignored_fields::check_fields(&any)?.iter().for_each(|warning| eprintln!("warning: {warning}"));
             }
             kubernetes_version =
@@ -116,7 +118,13 @@ impl Cluster {
 /// Refuses names in `extraArgs` and `kubeletExtraArgs` that would keep a daemon from starting.
 fn check_flag_names(section: &Value) -> anyhow::Result<()> {
     for (field, value) in section.as_object().into_iter().flatten() {
-        let flags = value.as_array().filter(|_| matches!(&**field, "extraArgs" | "kubeletExtraArgs"));
+        let is_flags = matches!(&**field, "extraArgs" | "kubeletExtraArgs");
+        let flags = value.as_array().filter(|_| is_flags);
+        let is_map = is_flags && value.as_object().is_some_and(|by_name| !by_name.is_empty());
+        ensure!(
+            !is_map && flags.into_iter().flatten().all(Value::is_object),
+            "{field} must be a list whose items have `name:` and `value:`"
+        );
         for name in flags.into_iter().flatten().map(|flag| flag["name"].as_str().unwrap_or_default()) {
             // What follows the name may be a secret value.
             let shown = name.split(['=', ' ']).next().unwrap_or_default();
@@ -134,7 +142,20 @@ fn check_flag_names(section: &Value) -> anyhow::Result<()> {
 
 /// Errors omit the surrounding lines of the file, which may contain a token.
 fn parse<T: DeserializeOwned>(document: &str) -> anyhow::Result<T> {
-    daemon::config::yaml(document).map_err(|error| anyhow::anyhow!("{}", error.without_snippet()))
+    daemon::config::yaml(document).map_err(|error| {
+        let message = error.without_snippet().to_string();
+        let hint = if message.contains("unknown anchor") { ": quote a value that starts with `*`" } else { "" };
+        anyhow::anyhow!("{message}{hint}")
+    })
+}
+
+fn parse_untyped(document: &str) -> anyhow::Result<Value> {
+    let mut any: Value = parse(document)?;
+    if !matches!(any["kubernetesVersion"], Value::Null | Value::String(_)) {
+        let text = parse::<VersionText>(document).context("kubernetesVersion must be a version, such as v1.37.0")?;
+        any["kubernetesVersion"] = text.kubernetes_version.into();
+    }
+    Ok(any)
 }
 
 /// Decodes a document as Go does, where an empty value counts as unset. An error names its line in the file.
@@ -178,7 +199,7 @@ impl ConfigCommand {
 /// Returns the documents of a file, with those of v1beta3 converted to v1beta4.
 pub fn migrate(text: &str) -> anyhow::Result<Vec<String>> {
     let mut all = documents(text);
-    let mut values: Vec<Value> = all.iter().map(|document| parse(document)).collect::<Result<_, _>>()?;
+    let mut values: Vec<Value> = all.iter().map(|document| parse_untyped(document)).collect::<Result<_, _>>()?;
     let take = |value: &mut Value, section: &str, field: &str| value.get_mut(section)?.as_object_mut()?.remove(field);
     let health = values.iter_mut().find_map(|value| take(value, "apiServer", "timeoutForControlPlane"));
     for (document, mut old) in all.iter_mut().zip(values).filter(|(_, value)| value["apiVersion"] == OLD_VERSION) {
@@ -243,6 +264,22 @@ mod tests {
             .expect("refused")
             .to_string();
         assert!(said.contains("line 4") && !said.contains("sesame"), "{said}");
+    }
+
+    #[test]
+    fn common_mistakes_are_named() {
+        let head = format!("apiVersion: {API_VERSION}\nkind: ClusterConfiguration\n");
+        for (text, expected) in [
+            (format!("{head}---\n{head}"), "two documents"),
+            (format!("{head}apiServer: {{extraArgs: {{v: '2'}}}}"), "extraArgs must be a list"),
+            (format!("{head}apiServer: {{extraArgs: [--v=2]}}"), "extraArgs must be a list"),
+            (format!("{head}apiServer:\n  certSANs:\n  - *.example.com"), "quote"),
+            (format!("{head}kubernetesVersion: [1.37]"), "must be a version"),
+            (format!("{head}kubernetesVersion: 1.40").replace("beta4", "beta3"), "1.40"),
+        ] {
+            let error = Host::default().load_config_text(&text, ConfigCommand::Init).err().expect(&text);
+            assert!(format!("{error:#}").contains(expected), "{error:#}");
+        }
     }
 
     #[test]
