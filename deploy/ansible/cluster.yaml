@@ -18,6 +18,18 @@
       ansible.builtin.copy: {src: apply, dest: /etc/kubernetes/, mode: "0600"}
       when: "'control_plane' in group_names"
 
+    - name: Find the host's other manifests
+      ansible.builtin.find:
+        paths: /etc/kubernetes/apply
+        patterns: "*"
+        excludes: "{{ query('fileglob', 'apply/*') | map('basename') | list }}"
+      when: "'control_plane' in group_names"
+      register: others
+
+    - name: Delete them, which prunes their objects
+      ansible.builtin.file: {path: "{{ item }}", state: absent}
+      loop: "{{ others.files | default([]) | map(attribute='path') | list }}"
+
     - name: Check whether the host has joined
       ansible.builtin.stat: {path: /etc/kubernetes/kubelet.conf}
       register: joined

@@ -6,7 +6,7 @@ use anyhow::Context as _;
 use api::meta;
 use serde_json::{Value, json};
 
-use super::directory::digest;
+use super::directory::{digest, namespace};
 use super::record::Record;
 use crate::resource::{Resource, version_path};
 use crate::rest::{Api, SECRETS};
@@ -15,6 +15,8 @@ const RECORD_TYPE: &str = "coxswain.io/applied-file";
 const FIELD_MANAGER: &str = "coxswain-apply";
 /// With the value `true`, it allows pruning an object whose deletion can destroy data.
 pub const PRUNE_ANNOTATION: &str = "coxswain.io/prune";
+/// Marks an object that did not exist before it was applied from a file.
+const CREATED_ANNOTATION: &str = "coxswain.io/created-from-file";
 const KINDS_WITH_DATA: [&str; 4] =
     ["Namespace", "CustomResourceDefinition", "PersistentVolumeClaim", "PersistentVolume"];
 
@@ -73,29 +75,45 @@ impl<'a> Applier<'a> {
         Self { api, discovery: BTreeMap::new() }
     }
 
-    /// Returns the object's UID and URL path.
-    pub fn apply(&mut self, object: &Value) -> anyhow::Result<(String, String)> {
+    /// Returns the object's URL path.
+    pub fn path(&mut self, object: &Value) -> anyhow::Result<String> {
         let [version, kind] = ["apiVersion", "kind"].map(|field| object[field].as_str().unwrap_or_default());
         if !self.discovery.contains_key(version) {
             self.discovery.insert(version.to_owned(), self.api.find(&version_path(version))?.unwrap_or_default());
         }
         let resource = Resource::find(&self.discovery[version], version, kind)
             .with_context(|| format!("the cluster does not serve this kind in {version}: it may need a CRD"))?;
-        let namespace = Some(meta::namespace(object)).filter(|name| !name.is_empty()).unwrap_or("default");
-        let path = resource.path(namespace, meta::name(object));
-        Ok((meta::uid(&self.api.apply_at(&path, FIELD_MANAGER, object)?).to_owned(), path))
+        Ok(resource.path(namespace(object), meta::name(object)))
+    }
+
+    /// Returns the object's UID.
+    pub fn apply(&self, path: &str, object: &Value) -> anyhow::Result<String> {
+        let mut object = object.clone();
+        if self.api.find(path)?.is_none_or(|live| is_set(&live, CREATED_ANNOTATION))
+            && let annotations @ (Value::Null | Value::Object(_)) = &mut object["metadata"]["annotations"]
+        {
+            annotations[CREATED_ANNOTATION] = "true".into();
+        }
+        Ok(meta::uid(&self.api.apply_at(path, FIELD_MANAGER, &object)?).to_owned())
     }
 }
 
+fn is_set(object: &Value, annotation: &str) -> bool {
+    meta::annotation(object, annotation) == Some("true")
+}
+
 /// Deletes an object that no file has any more. Returns false if it is kept, because that could destroy data.
-pub fn prune(api: &Api, uid: &str, path: &str) -> anyhow::Result<bool> {
+pub fn prune(api: &Api, uid: &str, path: &str, log: &dyn Fn(&str)) -> anyhow::Result<bool> {
     let Some(object) = api.find(path)?.filter(|object| meta::uid(object) == uid) else { return Ok(true) };
-    if meta::annotation(&object, PRUNE_ANNOTATION) != Some("true") && may_hold_data(api, &object, path)? {
+    // A file may have had only some fields of an object that existed before it.
+    let is_safe = || anyhow::Ok(is_set(&object, CREATED_ANNOTATION) && !may_hold_data(api, &object, path)?);
+    if !is_set(&object, PRUNE_ANNOTATION) && !is_safe()? {
         return Ok(false);
     }
     // Without this policy, a Job would leave its pods behind.
-    let options = json!({"preconditions": {"uid": uid}, "propagationPolicy": "Background"});
-    api.delete_with(path, &options).map(|()| true)
+    api.delete_with(path, &json!({"preconditions": {"uid": uid}, "propagationPolicy": "Background"}))?;
+    log(&format!("deleted {path}, which no file has any more"));
+    Ok(true)
 }
 
 fn may_hold_data(api: &Api, object: &Value, path: &str) -> anyhow::Result<bool> {

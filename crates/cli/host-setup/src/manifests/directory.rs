@@ -8,6 +8,7 @@ use anyhow::{Context as _, anyhow, ensure};
 use serde_json::Value;
 
 const MAX_FILE_BYTES: u64 = 64 << 20;
+const SERVER_FIELDS: [&str; 3] = ["resourceVersion", "uid", "managedFields"];
 
 /// The manifests by name, each with a value that changes with its content. That is `None` for a dangling symlink.
 pub type Listing = BTreeMap<String, Option<(u64, u64, i64, i64)>>;
@@ -26,7 +27,7 @@ pub fn list(dir: &Path) -> Listing {
     let entries = std::fs::read_dir(dir).and_then(Iterator::collect::<Result<Vec<_>, _>>).unwrap_or_default();
     let names = entries.iter().filter_map(|entry| entry.file_name().into_string().ok());
     let is_manifest = |name: &String| {
-        !name.starts_with('.') && name.rsplit_once('.').is_some_and(|(_, end)| matches!(end, "yaml" | "yml" | "json"))
+        !name.starts_with('.') && [".yaml", ".yml", ".json"].iter().any(|end| name.to_lowercase().ends_with(end))
     };
     let version =
         |name: &str| dir.join(name).metadata().ok().map(|it| (it.ino(), it.len(), it.ctime(), it.ctime_nsec()));
@@ -54,11 +55,15 @@ fn parse(text: &str) -> anyhow::Result<Manifest> {
             Some(Value::Array(items)) if is_list => std::mem::take(items),
             _ => vec![object],
         };
-        for item in items {
+        for mut item in items {
             for field in ["/apiVersion", "/kind", "/metadata/name"] {
                 let text = item.pointer(field).and_then(Value::as_str).filter(|text| !text.is_empty());
-                text.with_context(|| format!("line {line}: {} is missing", field[1..].replace('/', ".")))?;
+                text.with_context(|| {
+                    format!("line {line}: {} is missing or not a string", field[1..].replace('/', "."))
+                })?;
             }
+            // With these fields, the output of `kubectl get` would stop applying when the object changes.
+            api::meta::metadata_mut(&mut item).retain(|name, _| !SERVER_FIELDS.contains(&name.as_str()));
             objects.push((line, item));
         }
     }
@@ -67,6 +72,31 @@ fn parse(text: &str) -> anyhow::Result<Manifest> {
     objects
         .sort_by_key(|(_, object)| !matches!(object["kind"].as_str(), Some("Namespace" | "CustomResourceDefinition")));
     Ok(Manifest { digest, objects })
+}
+
+/// Finds the objects that are in the files more than once with different content, because those would undo each other.
+/// Returns their places, each with one of the others.
+pub fn conflicts<'a>(files: impl Iterator<Item = (&'a str, &'a Manifest)>) -> BTreeMap<(&'a str, usize), String> {
+    let mut copies = BTreeMap::<_, Vec<_>>::new();
+    for (file, manifest) in files {
+        for (index, (line, object)) in manifest.objects.iter().enumerate() {
+            let group = object["apiVersion"].as_str().and_then(|it| it.split_once('/')).map(|(group, _)| group);
+            let identity = (group, object["kind"].as_str(), namespace(object), api::meta::name(object));
+            copies.entry(identity).or_default().push(((file, index), line, object));
+        }
+    }
+    let with_other = |all: &[((&'a str, usize), &usize, &Value)]| {
+        Vec::from_iter(all.iter().filter_map(|(place, _, object)| {
+            let ((file, _), line, _) = all.iter().find(|(_, _, other)| other != object)?;
+            Some((*place, format!("{file}, line {line}")))
+        }))
+    };
+    copies.values().flat_map(|all| with_other(all)).collect()
+}
+
+/// The namespace of an object, if its kind has namespaces.
+pub fn namespace(object: &Value) -> &str {
+    Some(api::meta::namespace(object)).filter(|name| !name.is_empty()).unwrap_or("default")
 }
 
 pub fn digest(text: &str) -> String {
@@ -85,9 +115,21 @@ mod tests {
         let clean = parse(CLEAN)?;
         let names = Vec::from_iter(clean.objects.iter().map(|(line, object)| (*line, api::meta::name(object))));
         assert_eq!(names, [(5, "b"), (1, "a")]);
-        for text in [CLEAN.replace('\n', "\r\n"), format!("\u{feff}---\n# note\n---\n{CLEAN}---\n")] {
+        for text in [
+            CLEAN.replace('\n', "\r\n"),
+            format!("\u{feff}---\n# note\n---\n{CLEAN}---\n"),
+            CLEAN.replace("name: a", "name: a, uid: u"),
+        ] {
             assert_eq!(parse(&text)?.digest, clean.digest, "{text:?}");
         }
+        Ok(())
+    }
+
+    #[test]
+    fn only_copies_that_differ_conflict() -> anyhow::Result<()> {
+        let files = [("a", parse(CLEAN)?), ("b", parse(&CLEAN.replace("name: a}", "name: a, namespace: default}"))?)];
+        let found = conflicts(files.iter().map(|(name, manifest)| (*name, manifest)));
+        assert_eq!(found, [(("a", 1), "b, line 1".into()), (("b", 1), "a, line 1".into())].into());
         Ok(())
     }
 

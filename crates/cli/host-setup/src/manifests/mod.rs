@@ -16,8 +16,10 @@ use self::directory::{Listing, Manifest};
 use self::record::Inventory;
 use crate::rest::Api;
 
-/// Files are read once they have not changed for this long, so that one that is half written prunes nothing.
+/// Files are applied once they have not changed for this long.
 const POLL_INTERVAL: Duration = Duration::from_secs(2);
+/// Objects count as removed only after this long without a change, because a file may be half written.
+const PRUNE_DELAY: Duration = Duration::from_secs(15);
 /// How often changes that others made to the objects are undone.
 const RESYNC_PERIOD: Duration = Duration::from_secs(60);
 const MAX_RETRY_DELAY: Duration = Duration::from_secs(30);
@@ -63,11 +65,12 @@ pub fn keep_applied(
 ) -> ! {
     let (mut seen, mut due, mut delay, mut logged) =
         (Listing::new(), dir.exists().then(Instant::now), POLL_INTERVAL, Vec::new());
+    let (mut settles, log) = (Instant::now(), |message: &str| log(&format!("{}: {message}", dir.display())));
     loop {
         std::thread::sleep(POLL_INTERVAL);
         let listing = directory::list(dir);
         if listing != seen {
-            (seen, due, delay) = (listing, Some(Instant::now()), POLL_INTERVAL);
+            (seen, due, delay, settles) = (listing, Some(Instant::now()), POLL_INTERVAL, Instant::now() + PRUNE_DELAY);
             continue;
         }
         if due.is_none_or(|due| Instant::now() < due) {
@@ -77,33 +80,50 @@ pub fn keep_applied(
         if directory::list(dir) != seen {
             continue;
         }
-        let synced =
-            connect().and_then(|(api, hosts)| sync(&api, host, &hosts, &files).and_then(|()| report(&api, &hosts)));
+        let is_settled = Instant::now() >= settles;
+        let synced = connect().and_then(|(api, hosts)| {
+            let mut records = sync(&api, host, &hosts, &files, is_settled)?;
+            // An object may have moved into the file that failed.
+            let has_failed = records.values().any(|it| hosts.iter().any(|host| it.record.errors.contains_key(host)));
+            if !has_failed && !files.is_empty() {
+                prune(&api, &mut records, &log)?;
+            }
+            report(&api, &hosts)
+        });
         let Report { errors, warnings, .. } =
             synced.unwrap_or_else(|error| Report { errors: vec![format!("{error:#}")], ..Report::default() });
         (due, delay) = match errors.is_empty() {
+            true if !is_settled => (Some(settles), POLL_INTERVAL),
             true => ((!files.is_empty()).then(|| Instant::now() + RESYNC_PERIOD), POLL_INTERVAL),
             false => (Some(Instant::now() + delay / 2), MAX_RETRY_DELAY.min(delay * 2)),
         };
         let messages = [errors, warnings].concat();
-        messages.iter().filter(|it| !logged.contains(*it)).for_each(|it| log(&format!("{}: {it}", dir.display())));
+        messages.iter().filter(|it| !logged.contains(*it)).for_each(|it| log(it));
         logged = messages;
     }
 }
 
+/// Applies this host's files, and returns the updated records.
 fn sync(
     api: &Api,
     host: &str,
     hosts: &[String],
     files: &BTreeMap<String, anyhow::Result<Manifest>>,
-) -> anyhow::Result<()> {
+    is_settled: bool,
+) -> anyhow::Result<BTreeMap<String, StoredRecord>> {
     let (mut records, mut applier) = (StoredRecord::list(api)?, Applier::new(api));
-    // An empty or missing directory is more likely a mistake than a wish to delete everything.
-    if files.is_empty() {
-        return records.values_mut().try_for_each(|stored| {
-            stored.record.errors.remove(host);
-            stored.save(api)
-        });
+    let conflicts = directory::conflicts(files.iter().filter_map(|(name, it)| Some((&**name, it.as_ref().ok()?))));
+    let mut foreign = BTreeMap::new();
+    for (name, stored) in records.iter_mut().filter(|(name, _)| !files.contains_key(*name)) {
+        stored.record.errors.remove(host);
+        // An empty or missing directory is more likely a mistake than a wish to delete everything.
+        if is_settled && !files.is_empty() {
+            stored.record.observe_absence(host, hosts);
+        }
+        if stored.record.is_only_on_others(host, hosts) {
+            foreign
+                .extend(stored.record.objects.values().map(|path| (path.clone(), format!("{name} on another host"))));
+        }
     }
     for (name, manifest) in files {
         let stored = records.entry(name.clone()).or_insert_with(|| StoredRecord::new(name));
@@ -111,8 +131,9 @@ fn sync(
             Ok(manifest) if stored.record.observe(host, &manifest.digest, hosts) => {
                 // The other hosts must stop applying their version first.
                 stored.save(api)?;
-                let (applied, errors) = apply(&mut applier, manifest);
-                stored.record.set_applied(applied, errors.is_empty());
+                let rival = |index, path: &str| conflicts.get(&(&**name, index)).or(foreign.get(path)).cloned();
+                let (applied, errors) = apply(&mut applier, manifest, &rival);
+                stored.record.set_applied(applied, errors.is_empty() && is_settled);
                 errors
             }
             Ok(_) => Vec::new(),
@@ -125,23 +146,31 @@ fn sync(
         stored.record.errors.extend((!errors.is_empty()).then(|| (host.to_owned(), errors)));
         stored.save(api)?;
     }
-    for (_, stored) in records.iter_mut().filter(|(name, _)| !files.contains_key(*name)) {
-        stored.record.observe_absence(host, hosts);
-        stored.save(api)?;
-    }
-    // An object may have moved into the file that failed.
-    let has_failed = records.values().any(|it| hosts.iter().any(|host| it.record.errors.contains_key(host)));
-    if has_failed { Ok(()) } else { prune(api, &mut records) }
+    // Deleted files are saved last, so that no other host prunes an object that has moved from one of them.
+    records.values_mut().try_for_each(|stored| stored.save(api))?;
+    Ok(records)
 }
 
-fn apply(applier: &mut Applier<'_>, manifest: &Manifest) -> (Inventory, Vec<String>) {
+/// `rival` returns another place that has the object with this index and path.
+fn apply(
+    applier: &mut Applier<'_>,
+    manifest: &Manifest,
+    rival: &dyn Fn(usize, &str) -> Option<String>,
+) -> (Inventory, Vec<String>) {
     let (mut applied, mut errors) = (Inventory::new(), Vec::new());
-    for (line, object) in &manifest.objects {
-        match applier.apply(object) {
+    for (index, (line, object)) in manifest.objects.iter().enumerate() {
+        let result = applier.path(object).and_then(|path| match rival(index, &path) {
+            Some(place) => anyhow::bail!("it is also in {place}: keep only one"),
+            None => Ok((applier.apply(&path, object)?, path)),
+        });
+        match result {
             Ok((uid, path)) => drop(applied.insert(uid, path)),
             Err(error) if errors.len() < MAX_ERRORS_PER_FILE => {
                 let (kind, name) = (object["kind"].as_str().unwrap_or_default(), api::meta::name(object));
-                errors.push(format!("line {line}: {kind} {name}: {:.500}", format!("{error:#}")));
+                // A type error ends with the value.
+                let error = format!("{error:#}");
+                let shown = error.split_once(", got ").filter(|_| kind == "Secret").map_or(&*error, |(start, _)| start);
+                errors.push(format!("line {line}: {kind} {name}: {shown:.500}"));
             }
             Err(_) => {}
         }
@@ -149,12 +178,12 @@ fn apply(applier: &mut Applier<'_>, manifest: &Manifest) -> (Inventory, Vec<Stri
     (applied, errors)
 }
 
-fn prune(api: &Api, records: &mut BTreeMap<String, StoredRecord>) -> anyhow::Result<()> {
+fn prune(api: &Api, records: &mut BTreeMap<String, StoredRecord>, log: &dyn Fn(&str)) -> anyhow::Result<()> {
     let wanted = BTreeSet::from_iter(records.values().flat_map(|it| it.record.objects.keys().cloned()));
     let mut outcome = Ok(());
     for stored in records.values_mut() {
         stored.record.removed.retain(|uid, path| {
-            let is_done = if wanted.contains(uid) { Ok(true) } else { cluster::prune(api, uid, path) };
+            let is_done = if wanted.contains(uid) { Ok(true) } else { cluster::prune(api, uid, path, log) };
             !is_done.unwrap_or_else(|error| {
                 outcome = Err(error);
                 false

@@ -52,6 +52,11 @@ impl Record {
         self.objects.extend(applied);
     }
 
+    /// Whether other hosts, but not this one, have the file.
+    pub fn is_only_on_others(&self, host: &str, hosts: &[String]) -> bool {
+        !self.copies.contains_key(host) && hosts.iter().any(|other| self.copies.contains_key(other))
+    }
+
     pub fn is_obsolete(&self) -> bool {
         self.copies.is_empty() && self.removed.is_empty() && self.errors.is_empty()
     }
