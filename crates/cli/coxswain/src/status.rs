@@ -83,7 +83,9 @@ impl Status {
             Component { name, state: if pid.is_some() { "Running" } else { absent }, pid }
         });
         let nodes_work = nodes.iter().all(|node| matches!(node.state, "Ready" | "Stopped"));
-        let is_healthy = crashed.is_empty() && objects.is_some() && nodes_work && crate::start::has_finished(cluster);
+        // The controller manager is the first daemon to stop, so an interrupted `down` or `snapshot` leaves it stopped.
+        let has_control_plane = objects.is_some() && unit::running(cluster, "kube-controller-manager").is_some();
+        let is_healthy = crashed.is_empty() && has_control_plane && nodes_work && crate::start::has_finished(cluster);
         let has_unfinished_upgrade = is_running && crashed.is_empty() && upgrade::is_unfinished(cluster);
         Self {
             name: cluster.name.clone(),
@@ -121,7 +123,13 @@ impl Status {
         ];
         let note =
             "Admission has refused updates, which are being retried. For the reason, run: coxswain logs supervisor\n";
-        let note = self.has_deferred_updates.then(|| note.to_owned());
+        let note = match self.state {
+            _ if self.has_deferred_updates => Some(note.to_owned()),
+            State::Degraded => {
+                Some("To start what is missing, run `coxswain up`. For causes, run `coxswain why`.\n".to_owned())
+            }
+            _ => None,
+        };
         let security = self.kubeadm_security.then(|| "This cluster was created with --kubeadm-security.\n".to_owned());
         let unfinished = if self.has_unfinished_upgrade { " (unfinished: run `coxswain upgrade` again)" } else { "" };
         let version = format!("Kubernetes version: {}{unfinished}\n", self.kubernetes_version);

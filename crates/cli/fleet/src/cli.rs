@@ -309,8 +309,10 @@ fn apply(host: &dyn Host, paths: &[PathBuf], config: Option<&Path>, mut options:
         files::write(file.as_ref(), config, PRIVATE)?;
         let kubeadm = trust.package_dir.join("kubeadm").to_string_lossy().into_owned();
         let diff = system::run(&kubeadm, &["upgrade", "diff", "--ignore-stored-config", "--config", &file]);
-        files::remove(file)?;
-        print!("Changes on this host:\n{}", diff.context("invalid configuration")?);
+        files::remove(&file)?;
+        let diff = diff.map_err(|error| anyhow::anyhow!(format!("{error:#}").replace(&file, "of --config")))?;
+        host.check_named_files(config, &trust.package_dir)?;
+        print!("Changes on this host:\n{diff}");
     }
     let status = Status::fetch(host, &trust.pin)?;
     if let Some(config) = &change.config {
@@ -480,7 +482,7 @@ impl Options {
             "an order is in progress: see `kubeadm fleet status`, and wait for it or run `kubeadm fleet cancel`"
         );
         let key = self.key.read_trusted(pin)?;
-        ensure!(self.yes || confirm()?, "nothing was ordered");
+        ensure!(self.yes || confirm()?, "nothing was ordered: answer y, or pass --yes");
         let order = Order {
             expires: Timestamp::now().checked_add(self.valid_for)?,
             hosts: plan.hosts,

@@ -1,7 +1,7 @@
 //! The interface to kubeadm, which runs this crate.
 
 use std::collections::BTreeSet;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 /// The host on which the program runs.
 pub trait Host: version_move::Host + Send {
@@ -9,6 +9,8 @@ pub trait Host: version_move::Host + Send {
     fn check_store(&self) -> anyhow::Result<()>;
     /// Waits until the host's daemons are healthy and its Node is Ready.
     fn await_healthy(&self) -> anyhow::Result<()>;
+    /// Checks the files that a configuration's flags name with the daemons in `programs`.
+    fn check_named_files(&self, config: &str, programs: &Path) -> anyhow::Result<()>;
     /// Returns the files of this host that a configuration's flags name, and that all control-plane nodes need alike.
     fn shared_files(&self, config: &str) -> anyhow::Result<BTreeSet<PathBuf>>;
 }

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use host_setup::rest::Api;
 use version_move::DaemonSettings;
@@ -47,6 +47,12 @@ impl fleet::Host for Host {
     fn await_healthy(&self) -> anyhow::Result<()> {
         let steps = self.is_control_plane.then_some(Step::AwaitApi).into_iter().chain([Step::AwaitNode]);
         Plan::default().then("check", steps).run(self, false)
+    }
+
+    fn check_named_files(&self, config: &str, programs: &Path) -> anyhow::Result<()> {
+        let mut new = self.clone();
+        new.load_config_text(config, ConfigCommand::Init)?;
+        user_files::check_named_files(&new, programs)
     }
 
     fn shared_files(&self, config: &str) -> anyhow::Result<BTreeSet<PathBuf>> {

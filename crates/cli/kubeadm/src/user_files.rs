@@ -3,10 +3,12 @@
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
+use std::process::Command;
 
-use anyhow::Context as _;
+use anyhow::{Context as _, ensure};
 
 use crate::config::{Arg, Host, Servers};
+use crate::daemons;
 use crate::paths::{self, ETC, PKI};
 
 /// Directories with data or logs, which a symlink does not bring into a backup.
@@ -27,6 +29,8 @@ const EXCLUDED_DIRS: [&str; 11] = [
 /// Flags with these words name logs, files of one host, or keys whose replacement could make stored data unreadable.
 const UNSHARED_FLAGS: [&str; 6] = ["log-", "cert", "key", "kubeconfig", "encryption", "crl"];
 
+const DAEMONS_WITH_FILES: [&str; 3] = ["kube-apiserver", "kube-controller-manager", "kube-scheduler"];
+
 /// Resolves a file's directory, because symlinked directories give our files other names.
 fn real(path: &Path) -> Option<PathBuf> {
     Some(path.parent()?.canonicalize().ok()?.join(path.file_name()?))
@@ -40,6 +44,25 @@ pub fn shared_files(host: &Host, args: &[Arg]) -> Vec<PathBuf> {
     // Releases, packages and the kernel have files of their own.
     let is_installed = |path: &Path| EXCLUDED_DIRS.iter().chain(&["/usr"]).any(|dir| path.starts_with(dir));
     paths.filter(|path| !is_installed(path) && real(path).is_some_and(|path| !ours.contains(&path))).collect()
+}
+
+/// Has the control plane's daemons load the files that their flags name. Warns of those that are not shared.
+pub fn check_named_files(host: &Host, programs: &Path) -> anyhow::Result<()> {
+    for daemon in daemons::of(host).filter(|daemon| DAEMONS_WITH_FILES.contains(&daemon.name)) {
+        let (args, shared) = (daemon.extra_args(host), shared_files(host, daemon.extra_args(host)));
+        let named = Vec::from_iter(args.iter().filter(|it| it.name.ends_with("-file") || it.name.ends_with("config")));
+        if named.is_empty() {
+            continue;
+        }
+        // Units run in the root directory.
+        let mut command = Command::new(programs.join(daemon.program()));
+        let output = command.current_dir("/").arg("--validate-only").args(daemon.args(host)?).output()?;
+        ensure!(output.status.success(), "{}: {}", daemon.name, String::from_utf8_lossy(&output.stderr).trim());
+        for Arg { value, .. } in named.into_iter().filter(|arg| !shared.contains(&PathBuf::from(&arg.value))) {
+            eprintln!("warning: {value} is not copied, so each control-plane node needs its own");
+        }
+    }
+    Ok(())
 }
 
 pub fn list_user_files(host: &Host) -> anyhow::Result<BTreeSet<PathBuf>> {

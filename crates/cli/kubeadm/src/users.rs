@@ -63,8 +63,14 @@ pub fn kubeconfig(host: &Host, name: &str, groups: &[String], validity: SignedDu
     Ok(pki::kubeconfig::render(&host.cluster.cluster_name, &server, &files::text(paths::CA)?, name, &pair))
 }
 
-/// Replaces the user's earlier grant, and returns a kubeconfig whose context has the first namespace.
-pub fn add(host: &Host, name: &str, grant: &Grant<'_>, validity: SignedDuration) -> anyhow::Result<String> {
+/// Replaces the user's earlier grant, and passes `deliver` a kubeconfig whose context has the first namespace.
+pub fn add(
+    host: &Host,
+    name: &str,
+    grant: &Grant<'_>,
+    validity: SignedDuration,
+    deliver: impl FnOnce(&str) -> anyhow::Result<()>,
+) -> anyhow::Result<()> {
     let (api, config) = (host.api()?, kubeconfig(host, name, &[], validity)?);
     let roles = api.list(&format!("{RBAC}/clusterroles"))?;
     let role = grant.role;
@@ -79,23 +85,27 @@ pub fn add(host: &Host, name: &str, grant: &Grant<'_>, validity: SignedDuration)
     let (earlier, others) = bindings_of(&api, name)?;
     let issued = pki::inspect::facts(&certs::embedded(&config).context("no certificate was issued")?.cert_pem)?;
     let expires = earlier.iter().filter_map(expiry).fold(issued.not_after, Timestamp::max);
+    let namespace = grant.namespaces.first().map(|first| format!("    namespace: \"{first}\"\n")).unwrap_or_default();
+    // If this fails, the user's earlier certificates must not have gained the new role.
+    deliver(&config.replacen("\n  context:\n", &format!("\n  context:\n{namespace}"), 1))?;
     let wanted = bindings(name, grant, expires);
     wanted.iter().try_for_each(|binding| api.apply(binding).map(drop))?;
     for binding in earlier.iter().filter(|it| wanted.iter().all(|wanted| path(wanted) != path(it))) {
         api.delete(&path(binding))?;
     }
     warn_of(&others, &format!("also give {name} permissions"));
-    let namespace = grant.namespaces.first().map(|first| format!("    namespace: \"{first}\"\n")).unwrap_or_default();
-    Ok(config.replacen("\n  context:\n", &format!("\n  context:\n{namespace}"), 1))
+    Ok(())
 }
 
 /// Revokes all certificates with this name, whoever issued them, and deletes the bindings that [`add`] created.
 pub fn revoke(host: &Host, name: &str) -> anyhow::Result<()> {
     let api = host.api()?;
-    revocation::revoke_until_now(&api, host, &format!("{CUTOFF_PREFIX}{}", hex::encode(name)))?;
+    let cutoff_key = format!("{CUTOFF_PREFIX}{}", hex::encode(name));
+    let is_repeated = !revocation::cutoffs(&api)?[&cutoff_key].is_null();
+    revocation::revoke_until_now(&api, host, &cutoff_key)?;
     let (managed, others) = bindings_of(&api, name)?;
     managed.iter().try_for_each(|binding| api.delete(&path(binding)).map(drop))?;
-    if managed.is_empty() {
+    if managed.is_empty() && !is_repeated {
         eprintln!("warning: `kubeadm users add` did not add {name}: check that this is the certificate's common name");
     }
     warn_of(&others, &format!("still name {name}, and kubelets accept revoked certificates: delete them"));

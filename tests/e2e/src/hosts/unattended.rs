@@ -110,11 +110,11 @@ pub fn unattended_ansible_changes_nothing_the_second_time(h: &Hosts) -> anyhow::
     h.awaits(CP, "test -z \"$(kubectl -n kube-system get secrets -o name | grep bootstrap-token)\"")?;
     let changed = play(h)?;
     ensure!(changed.is_empty(), "the second run changed {changed:?}");
-    outside(&format!("echo node-2 >>{:?}/ansible/inventory.ini", h.shared()))?;
-    assert_eq!(play(h)?, ["node-2"]);
     h.sh("cp-2", "echo 'kind: [' >/etc/kubernetes/apply/broken.yaml")?;
     h.awaits("cp-2", "(kubeadm doctor --no-pods || true) | grep 'FAIL  Manifests.*broken.yaml'")?;
-    h.sh("cp-2", "rm /etc/kubernetes/apply/broken.yaml")?;
+    // The playbook deletes the file, because its source lacks it.
+    outside(&format!("echo node-2 >>{:?}/ansible/inventory.ini", h.shared()))?;
+    assert_eq!(play(h)?, ["cp-2", "node-2"]);
     well(h)
 }
 
@@ -173,10 +173,16 @@ pub fn unattended_orders_carry_files_and_restart_only_affected_daemons(h: &Hosts
     }
     h.sh("node-1", "! grep -r 'kind: Policy' /opt/coxswain/fleet && test ! -e /etc/audit-policies")?;
 
-    // cp-1 goes first, and must get its own file back.
     h.sh(CP, "cp /root/new.yaml /var/lib/kubeadm/fleet.key /mnt/shared")?;
+    let apply = format!("{APPLY} --key /mnt/shared/fleet.key");
     write("cp-3", "Wrong")?;
-    h.sh("cp-3", &format!("cp /mnt/shared/new.yaml /root; {APPLY} --key /mnt/shared/fleet.key"))?;
+    contains(&h.refused("cp-3", &format!("cp /mnt/shared/new.yaml /root; {apply}"))?, &["kube-apiserver: ", POLICY])?;
+
+    // cp-1 goes first, lacks a file that is not copied, and must get its own policy back.
+    write("cp-3", "Request")?;
+    let add_flag = "sed -i 's|extraArgs: .|&{name: token-auth-file, value: /usr/tokens}, |' /root/new.yaml";
+    let output = h.sh("cp-3", &format!("touch /usr/tokens; {add_flag}; {apply} 2>&1"))?;
+    contains(&output, &["/usr/tokens is not copied"])?;
     contains(&shows(h, "is complete|has stopped")?, &["because cp-1 failed", "rolled back"])?;
     write("cp-3", "None")?;
     all_have("None")?;

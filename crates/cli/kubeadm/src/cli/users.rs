@@ -1,12 +1,13 @@
 //! `users`.
 
 use std::collections::BTreeSet;
+use std::io::Write as _;
 use std::path::PathBuf;
 
 use clap::{Args, Subcommand};
-use host_setup::{files, table};
+use host_setup::{files, rest, table};
 use jiff::{SignedDuration, Timestamp};
-use serde_json::json;
+use serde_json::{Value, json};
 
 use super::output::Output;
 use crate::config::Host;
@@ -76,13 +77,18 @@ impl Add {
     fn run(self, host: &Host) -> anyhow::Result<()> {
         anyhow::ensure!(self.all_namespaces == self.namespace.is_empty(), "set either --namespace or --all-namespaces");
         let grant = Grant { role: &self.role, namespaces: &self.namespace };
-        let kubeconfig = users::add(host, &self.name, &grant, self.validity_period)?;
-        match &self.file {
-            Some(file) => files::write(file, &kubeconfig, files::PRIVATE)?,
-            None => print!("{kubeconfig}"),
-        }
-        Ok(())
+        users::add(host, &self.name, &grant, self.validity_period, |kubeconfig| {
+            let Some(file) = &self.file else { return Ok(std::io::stdout().write_all(kubeconfig.as_bytes())?) };
+            let is_replaceable = files::read(file)?.is_none_or(|old| old.is_empty() || has_only_user(&old, &self.name));
+            anyhow::ensure!(is_replaceable, "{} exists, and is not a kubeconfig of only this user", file.display());
+            files::write(file, kubeconfig, files::PRIVATE)
+        })
     }
+}
+
+fn has_only_user(kubeconfig: &str, name: &str) -> bool {
+    let config: Value = daemon::config::yaml(kubeconfig).unwrap_or_default();
+    rest::each(&config["users"]).map(|user| user["name"].as_str()).eq([Some(name)])
 }
 
 fn row(user: &User) -> [String; 5] {
@@ -96,4 +102,13 @@ fn row(user: &User) -> [String; 5] {
         time(user.revoked),
     ]
     .map(|cell| if cell.is_empty() { "<none>".to_owned() } else { cell })
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn only_the_users_own_kubeconfig_is_replaced() {
+        let files = ["users: [{name: ann}]", "users: [{name: ann}, {name: bob}]", "users: [{name: bob}]", "notes"];
+        assert_eq!(files.map(|text| super::has_only_user(text, "ann")), [true, false, false, false]);
+    }
 }
