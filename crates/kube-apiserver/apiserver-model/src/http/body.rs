@@ -30,7 +30,14 @@ pub async fn read(mut body: Incoming) -> Result<Bytes, ApiError> {
         length += data.len();
         match length {
             0..=MAX_BODY_BYTES => collected.extend_from_slice(&data),
-            _ if length > MAX_BODY_BYTES + MAX_DRAINED_BYTES => break,
+            _ if length > MAX_BODY_BYTES + MAX_DRAINED_BYTES => {
+                // Dropping the body resets its stream, so it is kept unread while the client reads the error.
+                tokio::spawn(async move {
+                    tokio::time::sleep(DISCARD_TIMEOUT).await;
+                    drop(body);
+                });
+                break;
+            }
             _ => collected = BytesMut::new(),
         }
     }

@@ -4,6 +4,7 @@ mod duplicate_keys;
 
 use daemon::yaml_scalars::{self, NonIntegerDigits};
 use serde_json::Value;
+use serde_saphyr::granit_parser::{Event, Parser};
 use serde_saphyr::{DuplicateKeyPolicy, Error};
 
 use super::body::MAX_BODY_BYTES;
@@ -16,6 +17,9 @@ const ERRORS_HEADING: &str = "yaml: unmarshal errors:";
 /// keys, of which the last counts.
 pub fn read(bytes: &[u8]) -> Result<(Value, Option<String>), String> {
     let text = daemon::config::first_document(std::str::from_utf8(bytes).map_err(|error| error.to_string())?);
+    if has_too_many_scalars(text) {
+        return Err(format!("the document has more than {MAX_NODES} nodes"));
+    }
     daemon::indentation::check(text)?;
     let text = &yaml_scalars::normalize(text, NonIntegerDigits::Float);
     let words = |error: Error| daemon::config::yaml_error_message(&error);
@@ -28,6 +32,14 @@ pub fn read(bytes: &[u8]) -> Result<(Value, Option<String>), String> {
     };
     api::meta::normalize_whole_floats(&mut value);
     Ok((value, repeated))
+}
+
+/// Stops at the limit, unlike the passes that precede decoding. Text with few separators is not parsed.
+fn has_too_many_scalars(text: &str) -> bool {
+    let mut separators = text.bytes().filter(|byte| matches!(byte, b'\n' | b'\r' | b',' | b':'));
+    let events = Parser::new_from_str(text).map_while(Result::ok);
+    let mut scalars = events.filter(|(event, _)| matches!(event, Event::Scalar { .. }));
+    separators.nth(MAX_NODES).is_some() && scalars.nth(MAX_NODES).is_some()
 }
 
 /// Returns the duplicate key message without the heading that it has in an error.
@@ -76,6 +88,13 @@ mod tests {
     fn aliases_are_bounded_by_what_they_come_to() {
         let aliased = |bytes: usize| read(format!("- &a {}\n{}", "x".repeat(bytes), "- *a\n".repeat(150)).as_bytes());
         assert!(aliased(1).is_ok() && aliased(100_000).is_err());
+    }
+
+    #[test]
+    fn a_long_list_is_refused_without_reading_its_end() {
+        let error = read(format!("{}- [", "- 1\n".repeat(MAX_NODES + 10)).as_bytes()).expect_err("too long");
+        assert_eq!(error, "the document has more than 250000 nodes");
+        assert!(!has_too_many_scalars(&format!("a: '{}'", ",".repeat(MAX_NODES + 1))));
     }
 
     #[test]
