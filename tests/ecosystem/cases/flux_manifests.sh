@@ -1,15 +1,15 @@
 #!/usr/bin/env bash
 # Charts from the directory of manifests, as in docs/add-ons.md. All files appear at once, and the release sorts first.
-# software: Flux 2.8.8
+# software: Flux 2.8.8, with source-controller 1.9.1
 # checks: helm-controller installs, upgrades and uninstalls a chart from the directory of manifests
-# needs: bin/flux flux-2.8/source-controller flux-2.8/helm-controller
+# needs: bin/flux bin/source-controller bin/helm-controller
 # shellcheck source=tests/ecosystem/lib.sh
 . "$(dirname "$0")/../lib.sh"
 
 start_cluster
 "$addons/bin/flux" install --export --components source-controller,helm-controller >flux.yaml
 for name in {source,helm}-controller; do
-    install -D "$addons/flux-2.8/$name" "root-$name/$name"
+    install -D "$addons/bin/$name" "root-$name/$name"
     load_image "$(grep -o "ghcr.io/fluxcd/$name:.*" flux.yaml)" "root-$name" "/$name"
 done
 
