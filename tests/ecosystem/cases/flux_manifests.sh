@@ -10,7 +10,7 @@ start_cluster
 "$addons/bin/flux" install --export --components source-controller,helm-controller >flux.yaml
 for name in {source,helm}-controller; do
     install -D "$addons/bin/$name" "root-$name/$name"
-    load_image "$(grep -o "ghcr.io/fluxcd/$name:.*" flux.yaml)" "root-$name" "/$name"
+    image_user=65534 load_image "$(grep -o "ghcr.io/fluxcd/$name:.*" flux.yaml)" "root-$name" "/$name"
 done
 
 mkdir -p site/templates repository

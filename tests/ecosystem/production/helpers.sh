@@ -20,6 +20,7 @@ add_package() { mkdir -p root && cp -a "$addons/debian/$1/usr" root; }
 # finish_image IMAGE UID [ENTRYPOINT...]: loads the image on the workers, or on $image_hosts.
 finish_image() {
     local hosts
+    # shellcheck disable=SC2034 # load_archive reads it.
     read -ra hosts <<<"${image_hosts:-node-1 node-2}"
     mkdir -p root/etc && mkdir -m 1777 root/tmp
     printf '%s\n' 'root:x:0:0::/tmp:/bin/sh' "${user_name:-user}:x:$2:$2::/tmp:/bin/sh" >root/etc/passwd

@@ -176,7 +176,10 @@ mod tests {
         let [own, other] =
             ["a", "b"].map(|name| pki::Authority::create(name, Timestamp::UNIX_EPOCH).expect("made").cert_pem);
         let (token, both) = (Token::generate(), format!("{other}{own}"));
-        let kubeconfig = format!("certificate-authority-data: {}", base64::prelude::BASE64_STANDARD.encode(&both));
+        let kubeconfig = format!(
+            "clusters:\n- cluster:\n    certificate-authority-data: {}",
+            base64::prelude::BASE64_STANDARD.encode(&both)
+        );
         let signature = pki::token::detached(&kubeconfig, &token.id, &token.secret);
         let info = json!({"data": {"kubeconfig": kubeconfig, format!("jws-kubeconfig-{}", token.id): signature}});
         assert!(token.verify_cluster_info(&info, &[cluster_state::pins(&own)[0].to_uppercase()]).is_ok());

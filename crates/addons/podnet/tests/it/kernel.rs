@@ -132,7 +132,12 @@ fn lost_routes_and_flushed_rules_are_noticed() {
 }
 
 async fn until_sync_is_due(network: &mut Network, expected: bool, what: &str) {
-    let looking = async { while network.needs_sync().await.expect("checked") != expected {} };
+    let looking = async {
+        while network.needs_sync().await.expect("checked") != expected {
+            // A check may not yield, and the netlink events are read on this thread.
+            tokio::time::sleep(std::time::Duration::from_millis(10)).await;
+        }
+    };
     tokio::time::timeout(DEADLINE, looking).await.expect(what);
 }
 
