@@ -73,7 +73,7 @@ fn reload_forwarder(before: &Cluster, after: &Cluster, node: &Node) -> anyhow::R
     let is_settled = |port: &&Port| {
         let same =
             wanted.iter().filter(|other| (other.protocol, other.host.port()) == (port.protocol, port.host.port()));
-        unit::count_listeners(after, &forwarder.name, port.protocol, port.host.port()) == same.count()
+        unit::listeners(after, &forwarder.name, port.protocol, port.host.port()).count() == same.count()
     };
     loop {
         std::thread::sleep(POLL_INTERVAL);

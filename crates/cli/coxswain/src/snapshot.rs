@@ -109,8 +109,16 @@ fn move_to_trash(cluster: &Cluster, original: &Path) -> anyhow::Result<()> {
     rename(original, &copy_in(&trash, original))
 }
 
+/// Removes the unused files of a store's log, which every reset would copy. The store creates them again.
+fn remove_spare_segments(data: &Path) -> anyhow::Result<()> {
+    let is_store = data.file_name().is_some_and(|name| name.as_encoded_bytes().starts_with(b"store"));
+    let files = fs::read_dir(data.join("member/wal")).into_iter().flatten().flatten().map(|entry| entry.path());
+    files.filter(|file| is_store && file.extension().is_some_and(|end| end == "spare")).try_for_each(files::remove)
+}
+
 /// Saves the data of a stopped cluster under a new name.
 pub fn save(cluster: &Cluster, name: &str, record: &Record) -> anyhow::Result<()> {
+    data_paths(cluster).iter().try_for_each(|data| remove_spare_segments(data))?;
     write_draft(cluster, record, &data_paths(cluster))?;
     rename(&path(cluster, DRAFT), &path(cluster, name))
 }

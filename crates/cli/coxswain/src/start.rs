@@ -1,5 +1,6 @@
 //! The steps that start a cluster or some of its nodes. Each step starts only what is not running.
 
+use std::net::TcpStream;
 use std::os::unix::net::UnixStream;
 use std::path::Path;
 
@@ -123,6 +124,8 @@ fn start_control_plane(steps: &mut Steps, cluster: &Cluster) -> anyhow::Result<(
     steps.step("start kube-apiserver", cluster, std::slice::from_ref(&apiserver.name), || {
         security::write_policies(cluster)?;
         apiserver.ensure_running(cluster)?;
+        // A refused connection costs much less than a search of the socket tables.
+        apiserver.wait(cluster, START_DEADLINE, || TcpStream::connect((cluster.address(), ports.apiserver)).is_ok())?;
         listening((&apiserver, ports.apiserver))?;
         let api = cluster.api()?;
         apiserver.wait(cluster, START_DEADLINE, || api.get("/readyz").is_ok())

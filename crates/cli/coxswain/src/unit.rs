@@ -4,6 +4,7 @@
 
 use std::ffi::{OsStr, OsString};
 use std::fs;
+use std::io::{BufRead as _, BufReader};
 use std::os::unix::fs::{MetadataExt as _, OpenOptionsExt as _};
 use std::os::unix::process::CommandExt as _;
 use std::path::{Path, PathBuf};
@@ -198,22 +199,25 @@ pub(crate) fn crashed_units(cluster: &Cluster) -> Vec<String> {
 
 /// Whether a unit, and not another process on the host, listens on a TCP port.
 pub fn listens(cluster: &Cluster, unit: &str, port: u16) -> bool {
-    count_listeners(cluster, unit, Protocol::Tcp, port) > 0
+    listeners(cluster, unit, Protocol::Tcp, port).next().is_some()
 }
 
-/// The number of sockets with which a unit listens on a port.
-pub(crate) fn count_listeners(cluster: &Cluster, unit: &str, protocol: Protocol, port: u16) -> usize {
+/// The lines of the kernel's socket tables with which a unit listens on a port.
+pub(crate) fn listeners(cluster: &Cluster, unit: &str, protocol: Protocol, port: u16) -> impl Iterator<Item = String> {
+    // Listeners come first. A read past them scans the table of all connections, which takes milliseconds.
+    const LINE_BYTES: usize = 150;
     // The kernel's codes for a listening and for an unconnected socket.
     let listening = if protocol == Protocol::Tcp { "0A" } else { "07" };
-    let Some(pid) = running(cluster, unit) else { return 0 };
-    let own = process::socket_inodes(pid);
+    let pid = running(cluster, unit);
+    let own = pid.map(process::socket_inodes).unwrap_or_default();
     let suffix = format!(":{port:04X}");
-    let tables = ["", "6"].map(|family| fs::read_to_string(format!("/proc/{pid}/net/{protocol}{family}")));
-    let is_listener = |line: &&str| {
+    let tables = ["", "6"].map(|family| fs::File::open(format!("/proc/{}/net/{protocol}{family}", pid?)).ok());
+    let is_listener = move |line: &String| {
         matches!(Vec::from_iter(line.split_whitespace()).as_slice(), [_, local, _, state, _, _, _, _, _, inode, ..]
             if *state == listening && local.ends_with(&suffix) && own.contains(*inode))
     };
-    tables.iter().flatten().flat_map(|table| table.lines()).filter(is_listener).count()
+    let lines = |table| BufReader::with_capacity(LINE_BYTES, table).lines().map_while(Result::ok);
+    tables.into_iter().flatten().flat_map(lines).filter(is_listener)
 }
 
 /// Sends SIGTERM to the units, and SIGKILL to those that still run after the deadline.

@@ -7,6 +7,7 @@ mod conditions;
 mod finalizer;
 mod kinds;
 mod names;
+mod parallel;
 mod structural;
 mod summaries;
 
@@ -116,9 +117,13 @@ impl Controller {
     async fn reconcile(&mut self) -> Result<(), ApiError> {
         let revision = self.api.cached(PATH).revision();
         self.pending.extend(self.summaries.update(self.api.cached(PATH).handles()));
-        let (now, mut plans) = (Timestamp::now(), Vec::new());
-        for (name, members) in self.summaries.in_groups(&self.pending) {
-            let plan = self.groups.entry(name.clone()).or_default().plan(&*self.api, members, now);
+        let (now, mut plans, api) = (Timestamp::now(), Vec::new(), &*self.api);
+        let pending = self.summaries.in_groups(&self.pending).into_iter();
+        let pending = pending.map(|(name, members)| (self.groups.remove(&name).unwrap_or_default(), name, members));
+        let planned =
+            parallel::map(pending.collect(), |(mut group, name, members)| (group.plan(api, members, now), group, name));
+        for (plan, group, name) in planned {
+            self.groups.insert(name.clone(), group);
             self.is_published &= !plan.has_other_kinds;
             plans.push((name, plan));
         }

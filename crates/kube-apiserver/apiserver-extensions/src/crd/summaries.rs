@@ -32,22 +32,25 @@ impl CrdSummaries {
     /// Replaces the entries, and returns the groups in which a CRD was added, changed or removed. It relies on the
     /// cache's order by name; entries in another order may be decoded again.
     pub(crate) fn update(&mut self, entries: Vec<CachedObjectRef>) -> BTreeSet<String> {
-        let mut before = std::mem::replace(&mut self.0, Vec::with_capacity(entries.len())).into_iter().peekable();
+        let (mut before, mut known) = (std::mem::take(&mut self.0).into_iter().peekable(), Vec::new());
         let mut groups = BTreeSet::new();
         let mut changed =
             |summary: Option<&CustomResourceDefinition>| groups.extend(summary.map(|crd| crd.spec.group.clone()));
         for entry in entries {
             let mut same = None;
-            while let Some((known, summary)) = before.next_if(|(known, _)| known.key() <= entry.key()) {
-                if known.revision() == entry.revision() && known.key() == entry.key() {
+            while let Some((old, summary)) = before.next_if(|(old, _)| old.key() <= entry.key()) {
+                if old.revision() == entry.revision() && old.key() == entry.key() {
                     same = Some(summary);
                 } else {
                     changed(summary.as_deref());
                 }
             }
-            let summary = same.unwrap_or_else(|| summarize(&entry.entry()).inspect(|summary| changed(Some(summary))));
-            self.0.push((entry, summary));
+            known.push((entry, same));
         }
+        let new = known.iter().filter(|(_, same)| same.is_none()).map(|(entry, _)| entry);
+        let new = super::parallel::map(new.collect(), |entry| summarize(&entry.entry()));
+        let mut new = new.into_iter().inspect(|summary| changed(summary.as_deref()));
+        self.0.extend(known.into_iter().map(|(entry, same)| (entry, same.or_else(|| new.next()).flatten())));
         before.for_each(|(_, summary)| changed(summary.as_deref()));
         groups
     }
