@@ -70,7 +70,7 @@ def run(programs: Path, has_crun: bool) -> measure.Rows:
         rows["the kubelet's idle CPU, %"] = kubelet.idle_percent(args.seconds)
         return rows | {"the kubelet's memory, MiB": kubelet.memory_mib()}
     finally:
-        coxswain([*command, "down", "--wipe", "--grace-period=0"])
+        coxswain([*command, "down", "--wipe"])
 
 
 def upstream_programs() -> Path:

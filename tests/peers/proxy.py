@@ -1,4 +1,4 @@
-"""Compares kube-proxy with upstream's. CPU time includes the commands that they run."""
+"""Compares kube-proxy with upstream's. CPU time includes their commands, and a metrics request for each change."""
 
 import subprocess
 import time
@@ -32,14 +32,14 @@ def run(program: Path, mode: str) -> measure.Rows:
         rows = {"first sync, s": time.monotonic() - started}
         time.sleep(5)
         rows["idle CPU, %"] = proxy.idle_percent(args.seconds)
-        api, before = measure.Api(services.KUBECONFIG), proxy.cpu_ms()
+        api, first, before = measure.Api(services.KUBECONFIG), syncs(), proxy.cpu_ms()
         for change in range(2 * args.changes):
-            number, seen = change // 2 % args.services, syncs()
+            number = change // 2 % args.services
             endpoints = services.endpoint_slice(number, args.endpoints + 1 - change % 2)
             api.call("PUT", f"{services.SLICES}/service-{number}", endpoints)
             # The default minSyncPeriod.
             time.sleep(1)
-            measure.wait_until(lambda seen=seen: syncs() > seen)
+            measure.wait_until(lambda earlier=first + change: syncs() > earlier)
         rows["CPU per endpoint change, ms"] = (proxy.cpu_ms() - before) / (2 * args.changes)
         return rows | {"memory, MiB": proxy.memory_mib()}
 
