@@ -2,9 +2,6 @@
 # Installs a CNI plugin as docs/add-ons.md describes, and checks it. $addons/PLUGIN has the plugin's manifest.yaml,
 # and in root/ the files of its images. Source local_nodes.sh or kubeadm_hosts.sh first.
 
-# manifest_images PLUGIN: prints the names of the images in the plugin's manifest.
-manifest_images() { sed -n 's/^[ -]*image: //p' "${addons:?}/$1/manifest.yaml" | sort -u; }
-
 # Calico has a directory for each image instead of root/. Its programs are built without cgo, and so without eBPF.
 load_calico_images() {
     local dir="$addons/calico"

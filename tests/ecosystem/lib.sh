@@ -55,6 +55,9 @@ image_archive() {
     tar -c -C image layer.tar config.json manifest.json
 }
 
+# manifest_images NAME: prints the names of the images in $addons/NAME/manifest.yaml.
+manifest_images() { sed -n 's/^[ -]*image: //p' "${addons:?}/$1/manifest.yaml" | sort -u; }
+
 # load_program PROGRAM: loads an image that runs the program, named as the first image of the manifest on stdin.
 load_program() {
     install -D "$addons/bin/$1" "root-$1/$1"

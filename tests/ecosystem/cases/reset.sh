@@ -6,9 +6,9 @@
 # needs: bin/cert-manager-startupapicheck cloudnative-pg/manifest.yaml bin/cloudnative-pg debian/postgresql
 # shellcheck source=tests/ecosystem/lib.sh
 . "$(dirname "$0")/../lib.sh"
-for file in cni production/{helpers,cert_manager,postgres}; do
+for file in helpers cert_manager postgres; do
     # shellcheck source=/dev/null
-    . "$checkout/tests/ecosystem/$file.sh"
+    . "$checkout/tests/ecosystem/production/$file.sh"
 done
 export database_anti_affinity=preferred
 
