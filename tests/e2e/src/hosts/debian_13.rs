@@ -16,6 +16,11 @@ cat >/etc/systemd/system/containerd.service.d/oom.conf <<'END'
 [Service]
 ExecStartPre=sed -i -e /restrict_oom/d -e '/v1.cri"]/a restrict_oom_score_adj = true' /etc/containerd/config.toml
 END"#;
+/// crun refuses hybrid cgroups, so it runs without their unified hierarchy.
+const WRAP_CRUN: &str = r#"install /dev/stdin /usr/local/bin/crun <<'END'
+#!/bin/sh
+exec unshare -m --propagation slave sh -c 'mount -t tmpfs none /sys/fs/cgroup/unified; exec /usr/bin/crun "$@"' crun "$@"
+END"#;
 const CLIENT: &str = r#"kubectl run client --image=coxswain/web:v1 --overrides '{"spec": {"nodeName": "cp-1"}}'"#;
 const FROM_CLIENT: &str = "kubectl exec client -- timeout 3 wget -q -O - http://kept.default:8080";
 const DENY_ALL: &str = "kubectl apply -f - <<END
@@ -38,8 +43,8 @@ pub fn installer_serves_a_deployment_on_debian_13(h: &Hosts) -> anyhow::Result<(
         h.sh(host, &format!("systemctl start dbus systemd-logind\n{RESTRICT_OOM_SCORES}"))?;
     }
 
-    // crun refuses hybrid cgroups. node-1 has a broken crun, which the package does not replace.
-    h.sh("cp-1", "umount --lazy /sys/fs/cgroup/unified || true")?;
+    // node-1 has a broken crun, which the package does not replace.
+    h.sh("cp-1", WRAP_CRUN)?;
     h.sh("node-1", "ln -s /bin/false /usr/local/bin/crun")?;
     let output = h.sh("cp-1", &format!("{INSTALL} init --config /mnt/shared/kubeadm.yaml"))?;
     contains(&output, &["Installing prerequisites: containerd iptables iproute2 nftables", "will run with crun"])?;
