@@ -4,7 +4,7 @@
 
 # Calico has a directory for each image instead of root/. Its programs are built without cgo, and so without eBPF.
 load_calico_images() {
-    local dir="$addons/calico"
+    local dir="${addons:?}/calico"
     image_archive "$(manifest_images calico | grep /cni:)" "$dir/cni" | load_archive
     image_archive "$(manifest_images calico | grep /node:)" "$dir/node" /bin/env SVDIR=/etc/service/enabled \
         FELIX_DebugSkipCTLBCleanup=true FELIX_USAGEREPORTINGENABLED=false start_runit | load_archive
