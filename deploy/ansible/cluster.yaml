@@ -9,6 +9,7 @@
   vars:
     first: "{{ groups.control_plane[0] }}"
     dir: /root/coxswain
+    manifests: "{{ query('fileglob', 'apply/*') | map('basename') | sort }}"
   tasks:
     - name: Copy the release and the configuration
       ansible.builtin.copy: {src: "{{ item }}", dest: "{{ dir }}/", mode: "0600"}
@@ -18,17 +19,20 @@
       ansible.builtin.copy: {src: apply, dest: /etc/kubernetes/, mode: "0600"}
       when: "'control_plane' in group_names"
 
-    - name: Find the host's other manifests
-      ansible.builtin.find:
-        paths: /etc/kubernetes/apply
-        patterns: "*"
-        excludes: "{{ query('fileglob', 'apply/*') | map('basename') | list }}"
-      when: "'control_plane' in group_names"
-      register: others
+    - name: Read which manifests the last run copied
+      ansible.builtin.shell: "cat {{ dir }}/manifests 2>/dev/null || true"
+      register: copied
+      changed_when: false
+      check_mode: false
 
-    - name: Delete them, which prunes their objects
-      ansible.builtin.file: {path: "{{ item }}", state: absent}
-      loop: "{{ others.files | default([]) | map(attribute='path') | list }}"
+    # Files that were put on the host in another way stay.
+    - name: Delete those that apply/ no longer has, which prunes their objects
+      ansible.builtin.file: {path: "/etc/kubernetes/apply/{{ item | basename }}", state: absent}
+      loop: "{{ copied.stdout_lines | select | difference(manifests) }}"
+
+    - name: Record the copied manifests
+      ansible.builtin.copy: {content: "{{ manifests | join('\n') }}", dest: "{{ dir }}/manifests", mode: "0600"}
+      when: "'control_plane' in group_names"
 
     - name: Check whether the host has joined
       ansible.builtin.stat: {path: /etc/kubernetes/kubelet.conf}
