@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use anyhow::Context;
-use client::informer::{Change, Informer};
+use client::informer::{Change, Fields, IDENTITY, Informer};
 use k8s_openapi::api::core::v1::{Node, Service};
 use k8s_openapi::api::discovery::v1::EndpointSlice;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
@@ -25,6 +25,14 @@ use crate::service_health::ServiceHealth;
 
 /// Headless Services need no rules, and Services with a `service-proxy-name` belong to another proxy.
 const PROXIED_LABEL_SELECTOR: &str = "!service.kubernetes.io/headless,!service.kubernetes.io/service-proxy-name";
+
+/// The informers keep objects only to report changes, so they keep few fields, compressed.
+const SERVICE_FIELDS: Fields =
+    Fields::Except(&[("metadata", IDENTITY), ("spec", Fields::Except(&[("selector", Fields::None)]))]);
+const SLICE_FIELDS: Fields = Fields::Except(&[
+    ("metadata", Fields::Except(&[("managedFields", Fields::None), ("ownerReferences", Fields::None)])),
+    ("endpoints", Fields::Except(&[("targetRef", Fields::None)])),
+]);
 
 type Proxiers = Arc<[Arc<Proxier>]>;
 
@@ -171,16 +179,12 @@ fn watch_services(
     token: &CancellationToken,
 ) -> Informer<Service> {
     let selector = watcher::Config::default().labels(PROXIED_LABEL_SELECTOR);
-    let trim: fn(&mut Service) = if external_ips {
-        |service| service.metadata.managed_fields = None
-    } else {
-        |service| {
-            service.metadata.managed_fields = None;
-            service.spec.iter_mut().for_each(|spec| spec.external_ips = None);
-        }
-    };
     Informer::builder(Api::<Service>::all(client.clone()), selector)
-        .trim(trim)
+        .keep_fields(SERVICE_FIELDS)
+        .compressed()
+        .trim(move |service| {
+            service.spec.iter_mut().filter(|_| !external_ips).for_each(|spec| spec.external_ips = None)
+        })
         .on_change(move |change| {
             let (service, deleted) = (change.object(), matches!(change, Change::Deleted(_)));
             if !deleted {
@@ -196,7 +200,8 @@ fn watch_services(
 fn watch_slices(client: &kube::Client, proxiers: Proxiers, token: &CancellationToken) -> Informer<EndpointSlice> {
     let selector = watcher::Config::default().labels(PROXIED_LABEL_SELECTOR);
     Informer::builder(Api::<EndpointSlice>::all(client.clone()), selector)
-        .trim(|slice| slice.metadata.managed_fields = None)
+        .keep_fields(SLICE_FIELDS)
+        .compressed()
         .on_change(move |change| {
             let (slice, deleted) = (change.object(), matches!(change, Change::Deleted(_)));
             warn_if_ports_omitted(&slice.metadata, slice.ports.as_deref(), bounds::slice_port_limit(slice));

@@ -1,6 +1,6 @@
 //! Endpoints of a service port, taken from EndpointSlices.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
 
 use k8s_openapi::api::discovery::v1::{Endpoint as ApiEndpoint, EndpointPort, EndpointSlice};
@@ -36,12 +36,12 @@ pub struct Endpoint {
     pub ready: bool,
     pub serving: bool,
     pub terminating: bool,
-    pub for_nodes: BTreeSet<String>,
-    pub for_zones: BTreeSet<String>,
+    pub for_nodes: Box<[String]>,
+    pub for_zones: Box<[String]>,
 }
 
 /// The endpoints that one slice contributes, by port name and protocol.
-pub(crate) type SliceEndpoints = BTreeMap<(String, Protocol), Vec<Endpoint>>;
+pub(crate) type SliceEndpoints = Box<[((String, Protocol), Box<[Endpoint]>)]>;
 
 /// The Service that a slice belongs to.
 pub(crate) fn service_of(slice: &EndpointSlice) -> Option<ServiceKey> {
@@ -51,16 +51,12 @@ pub(crate) fn service_of(slice: &EndpointSlice) -> Option<ServiceKey> {
 
 /// Returns the endpoints of a slice, or none if it is of another IP family.
 pub(crate) fn endpoints_of(slice: &EndpointSlice, family: Family, node_name: &str) -> SliceEndpoints {
-    let mut by_port = SliceEndpoints::new();
     if slice.address_type != family.address_type() {
-        return by_port;
+        return SliceEndpoints::default();
     }
-    for port in slice.ports.iter().flatten().take(crate::bounds::slice_port_limit(slice)) {
-        let Some((key, number)) = port_key(port) else { continue };
-        let endpoints = slice.endpoints.iter().flatten().filter_map(|ep| endpoint(ep, number, family, node_name));
-        by_port.entry(key).or_default().extend(endpoints);
-    }
-    by_port
+    let ports = slice.ports.iter().flatten().take(crate::bounds::slice_port_limit(slice)).filter_map(port_key);
+    let at = |port| slice.endpoints.iter().flatten().filter_map(move |it| endpoint(it, port, family, node_name));
+    ports.map(|(key, number)| (key, at(number).collect())).collect()
 }
 
 fn port_key(port: &EndpointPort) -> Option<((String, Protocol), u16)> {

@@ -14,7 +14,8 @@ use crate::topology::ResolvedPort;
 #[derive(Debug, Default)]
 pub(crate) struct Iptables {
     pub rules: RuleSet,
-    fragments: BTreeMap<ServiceKey, ServiceRules>,
+    /// The rules of each Service, without the bodies of its own chains, which are in `rules`.
+    fragments: BTreeMap<ServiceKey, Box<ServiceRules>>,
     changed_chains: BTreeSet<(Table, String)>,
     shared_changed: [bool; SHARED_CHAINS.len()],
     compact: bool,
@@ -35,7 +36,7 @@ impl Iptables {
 
     /// Replaces the ports of a Service. `ports` is empty if it was deleted.
     pub fn replace_service(&mut self, key: &ServiceKey, ports: &[ResolvedPort<'_>], config: &Config) {
-        let mut new = ServiceRules::default();
+        let mut new = Box::<ServiceRules>::default();
         ports.iter().for_each(|port| render(port, config, self.compact, &mut new));
         let old = self.fragments.remove(key).unwrap_or_default();
         for (changed, shared) in self.shared_changed.iter_mut().zip(&SHARED_CHAINS) {
@@ -44,7 +45,7 @@ impl Iptables {
         if old.buckets().ne(new.buckets()) {
             self.changed_buckets.extend(old.buckets().chain(new.buckets()).map(|(bucket, _)| bucket));
         }
-        self.replace_chains(&old, &new);
+        self.replace_chains(&old, &mut new);
         if !ports.is_empty() {
             self.fragments.insert(key.clone(), new);
         }
@@ -96,16 +97,17 @@ impl Iptables {
         change.to_text()
     }
 
-    fn replace_chains(&mut self, old: &ServiceRules, new: &ServiceRules) {
+    fn replace_chains(&mut self, old: &ServiceRules, new: &mut ServiceRules) {
         let kept = BTreeSet::from_iter(new.chains.iter().map(|(chain, _)| chain));
         for (chain, _) in &old.chains {
             if !kept.contains(chain) {
                 self.set_chain(Table::Nat, chain.clone(), None);
             }
         }
-        for (chain, body) in &new.chains {
-            self.set_chain(Table::Nat, chain.clone(), Some(body.clone()));
+        for (chain, body) in &mut new.chains {
+            self.set_chain(Table::Nat, chain.clone(), Some(std::mem::take(body)));
         }
+        new.chains.shrink_to_fit();
     }
 
     fn update_bucket_chains(&mut self, config: &Config) {
@@ -114,7 +116,7 @@ impl Iptables {
             return;
         }
         let mut bodies = BTreeMap::from_iter(changed.into_iter().map(|bucket| (bucket, String::new())));
-        for (bucket, lines) in self.fragments.values().flat_map(ServiceRules::buckets) {
+        for (bucket, lines) in self.fragments.values().flat_map(|rules| rules.buckets()) {
             if let Some(body) = bodies.get_mut(&bucket) {
                 body.push_str(lines);
             }
@@ -139,7 +141,7 @@ impl Iptables {
     }
 
     fn shared_body(&self, shared: &SharedChain, config: &Config) -> String {
-        let mut body: String = self.fragments.values().map(shared.part).collect();
+        let mut body: String = self.fragments.values().map(|rules| (shared.part)(rules)).collect();
         if shared.table == Table::Nat && shared.chain == base::SERVICES {
             if self.compact {
                 body.insert_str(0, &format!("-A {} -j {CLUSTER_IPS}\n", base::SERVICES));

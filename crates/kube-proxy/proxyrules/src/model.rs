@@ -47,11 +47,15 @@ pub struct Stats {
 
 pub struct Model {
     config: Config,
-    services: HashMap<ServiceKey, Vec<ServicePort>>,
-    slices: HashMap<SliceKey, (ServiceKey, SliceEndpoints)>,
-    slices_of: HashMap<ServiceKey, BTreeSet<SliceKey>>,
+    services: HashMap<ServiceKey, Box<[ServicePort]>>,
+    /// The endpoints of each slice, by its Service and its own name.
+    slices: BTreeMap<(ServiceKey, String), SliceEndpoints>,
+    service_of_slice: HashMap<SliceKey, ServiceKey>,
     dirty: BTreeSet<ServiceKey>,
-    rendered: BTreeMap<ServiceKey, RenderedService>,
+    rendered: HashMap<ServiceKey, RenderedService>,
+    health_checks: BTreeMap<ServiceKey, HealthCheckPort>,
+    /// The sum over `rendered`.
+    stats: Stats,
     rules: Rules,
 }
 
@@ -63,7 +67,6 @@ enum Rules {
 #[derive(Debug, Default, Clone, PartialEq, Eq)]
 struct RenderedService {
     udp: Vec<UdpPort>,
-    health_check: Option<HealthCheckPort>,
     stats: Stats,
 }
 
@@ -71,10 +74,12 @@ impl Model {
     pub fn new(config: Config) -> Self {
         Self {
             services: HashMap::new(),
-            slices: HashMap::new(),
-            slices_of: HashMap::new(),
+            slices: BTreeMap::new(),
+            service_of_slice: HashMap::new(),
             dirty: BTreeSet::new(),
-            rendered: BTreeMap::new(),
+            rendered: HashMap::new(),
+            health_checks: BTreeMap::new(),
+            stats: Stats::default(),
             rules: match config.mode {
                 Mode::Iptables => Rules::Iptables(Iptables::default()),
                 Mode::Nftables => Rules::Nftables(Nftables::default()),
@@ -120,24 +125,19 @@ impl Model {
         let Some(service) = service_of(slice).filter(|_| !endpoints.is_empty()) else {
             return self.delete_slice(&key);
         };
-        let new = (service.clone(), endpoints);
-        if self.slices.get(&key) == Some(&new) {
+        let position = (service.clone(), key.name.clone());
+        if self.slices.get(&position) == Some(&endpoints) {
             return;
         }
         self.delete_slice(&key);
-        self.slices.insert(key.clone(), new);
-        self.slices_of.entry(service.clone()).or_default().insert(key);
+        self.slices.insert(position, endpoints);
+        self.service_of_slice.insert(key, service.clone());
         self.dirty.insert(service);
     }
 
     pub fn delete_slice(&mut self, key: &SliceKey) {
-        let Some((service, _)) = self.slices.remove(key) else { return };
-        if let Some(slices) = self.slices_of.get_mut(&service) {
-            slices.remove(key);
-            if slices.is_empty() {
-                self.slices_of.remove(&service);
-            }
-        }
+        let Some(service) = self.service_of_slice.remove(key) else { return };
+        self.slices.remove(&(service.clone(), key.name.clone()));
         self.dirty.insert(service);
     }
 
@@ -199,11 +199,11 @@ impl Model {
 
     /// The Services that want a health check server on their `healthCheckNodePort`.
     pub fn health_check_ports(&self) -> impl Iterator<Item = (&ServiceKey, &HealthCheckPort)> {
-        self.rendered.iter().filter_map(|(key, rendered)| Some((key, rendered.health_check.as_ref()?)))
+        self.health_checks.iter()
     }
 
     pub fn stats(&self) -> Stats {
-        self.rendered.values().fold(Stats::default(), |sum, rendered| sum.plus(&rendered.stats))
+        self.stats
     }
 
     /// Renders the dirty Services into `rules`.
@@ -219,6 +219,7 @@ impl Model {
             let new = self.render_service(&key);
             let old = self.rendered.remove(&key).unwrap_or_default();
             stale_flows(&old.udp, &new.udp, &mut stale);
+            self.stats.replace(&old.stats, &new.stats);
             if self.services.contains_key(&key) {
                 self.rendered.insert(key, new);
             }
@@ -227,16 +228,17 @@ impl Model {
     }
 
     fn needs_compact_layout(&self) -> bool {
-        let endpoints = self.slices.values().flat_map(|(_, ports)| ports.values().flatten()).map(drop);
+        let endpoints = self.slices.values().flatten().flat_map(|(_, endpoints)| endpoints).map(drop);
         self.services.values().flatten().map(drop).chain(endpoints).nth(self.config.compact_above).is_some()
     }
 
     fn render_service(&mut self, key: &ServiceKey) -> RenderedService {
-        let ports = self.services.get(key).map_or(&[][..], Vec::as_slice);
+        let ports = self.services.get(key).map_or(&[][..], |ports| ports);
         let endpoints: Vec<_> = ports.iter().map(|port| self.endpoints(port)).collect();
         let mut rendered = RenderedService::default();
         let ready_here = endpoints.iter().flatten().filter(|it| it.local && it.ready).map(|it| it.address.ip());
         let mut resolved = Vec::new();
+        self.health_checks.remove(key);
         for (service, endpoints) in ports.iter().zip(&endpoints) {
             let used = categorize(endpoints, service, &self.config.node_name, self.config.zone.as_deref());
             let health_check_node_port = if resolved.is_empty() { service.health_check_node_port } else { 0 };
@@ -244,8 +246,8 @@ impl Model {
             rendered.stats.count(service, &used, endpoints);
             if health_check_node_port != 0 {
                 let local: BTreeSet<_> = ready_here.clone().collect();
-                rendered.health_check =
-                    Some(HealthCheckPort { port: health_check_node_port, local_endpoints: local.len() });
+                let check = HealthCheckPort { port: health_check_node_port, local_endpoints: local.len() };
+                self.health_checks.insert(key.clone(), check);
             }
             resolved.push(ResolvedPort { service, used, health_check_node_port });
         }
@@ -257,19 +259,20 @@ impl Model {
     }
 
     fn endpoints(&self, port: &ServicePort) -> Vec<Endpoint> {
-        let slices = self.slices_of.get(&port.name.service).into_iter().flatten();
-        let key = (port.name.port.clone(), port.protocol);
-        merge(slices.filter_map(|slice| self.slices.get(slice)?.1.get(&key)).flatten())
+        let (service, key) = (&port.name.service, (port.name.port.clone(), port.protocol));
+        let slices = self.slices.range((service.clone(), String::new())..).take_while(|((of, _), _)| of == service);
+        let ports = slices.flat_map(|(_, ports)| ports).filter(|(of, _)| *of == key);
+        merge(ports.flat_map(|(_, endpoints)| endpoints))
     }
 }
 
 impl Stats {
-    fn plus(mut self, other: &Self) -> Self {
-        self.service_ports += other.service_ports;
-        self.endpoints += other.endpoints;
-        self.no_local_internal += other.no_local_internal;
-        self.no_local_external += other.no_local_external;
-        self
+    /// Replaces one term of this sum.
+    fn replace(&mut self, old: &Self, new: &Self) {
+        self.service_ports = self.service_ports + new.service_ports - old.service_ports;
+        self.endpoints = self.endpoints + new.endpoints - old.endpoints;
+        self.no_local_internal = self.no_local_internal + new.no_local_internal - old.no_local_internal;
+        self.no_local_external = self.no_local_external + new.no_local_external - old.no_local_external;
     }
 
     fn count(&mut self, port: &ServicePort, used: &CategorizedEndpoints<'_>, endpoints: &[Endpoint]) {

@@ -33,23 +33,30 @@ impl Table {
 /// Chains by table and name; a chain's body is its complete lines (`-A CHAIN ...\n`).
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct RuleSet {
-    chains: BTreeMap<(Table, String), String>,
+    chains: BTreeMap<(Table, String), Box<str>>,
+    rule_counts: [usize; Table::ALL.len()],
 }
 
 impl RuleSet {
     /// Sets a chain's body, and returns whether it changed.
     pub(crate) fn set(&mut self, table: Table, chain: &str, body: String) -> bool {
-        let old = self.chains.insert((table, chain.to_owned()), body);
-        old.as_deref() != self.get(table, chain)
+        if self.get(table, chain) == Some(&body) {
+            return false;
+        }
+        self.remove(table, chain);
+        self.rule_counts[table as usize] += body.lines().count();
+        self.chains.insert((table, chain.to_owned()), body.as_str().into());
+        true
     }
 
     /// Removes a chain, and returns whether it existed.
     pub(crate) fn remove(&mut self, table: Table, chain: &str) -> bool {
-        self.chains.remove(&(table, chain.to_owned())).is_some()
+        let removed = self.chains.remove(&(table, chain.to_owned()));
+        removed.map(|body| self.rule_counts[table as usize] -= body.lines().count()).is_some()
     }
 
     pub fn get(&self, table: Table, chain: &str) -> Option<&str> {
-        self.chains.get(&(table, chain.to_owned())).map(String::as_str)
+        self.chains.get(&(table, chain.to_owned())).map(|body| &**body)
     }
 
     pub fn chains(&self) -> impl Iterator<Item = (Table, &str)> {
@@ -57,7 +64,7 @@ impl RuleSet {
     }
 
     pub fn rule_count(&self, table: Table) -> usize {
-        self.chains.iter().filter(|((of, _), _)| *of == table).map(|(_, body)| body.lines().count()).sum()
+        self.rule_counts[table as usize]
     }
 
     /// Returns the `iptables-restore` input for all chains.

@@ -58,9 +58,9 @@ impl ServicePort {
 }
 
 /// The ports of a Service that get rules in this family; none for headless and ExternalName Services.
-pub(crate) fn ports_of(service: &Service, family: Family) -> Vec<ServicePort> {
-    let Some(spec) = &service.spec else { return Vec::new() };
-    let Some(cluster_ip) = cluster_ip(spec, family) else { return Vec::new() };
+pub(crate) fn ports_of(service: &Service, family: Family) -> Box<[ServicePort]> {
+    let Some(spec) = &service.spec else { return Box::default() };
+    let Some(cluster_ip) = cluster_ip(spec, family) else { return Box::default() };
     let key = ServiceKey::of(service);
     let external_ips = ips(spec.external_ips.iter().flatten(), family);
     let accessible = matches!(spec.type_.as_deref(), Some("NodePort" | "LoadBalancer")) || !external_ips.is_empty();

@@ -74,8 +74,8 @@ fn cluster_endpoints<'a>(endpoints: &'a [Endpoint], node: &str, zone: Option<&st
     let hints = hints_to_follow(endpoints, node, zone);
     let hinted = |endpoint: &Endpoint| match hints {
         Hints::Ignore => true,
-        Hints::SameNode => endpoint.for_nodes.contains(node),
-        Hints::SameZone => zone.is_some_and(|zone| endpoint.for_zones.contains(zone)),
+        Hints::SameNode => endpoint.for_nodes.iter().any(|name| name == node),
+        Hints::SameZone => zone.is_some_and(|zone| endpoint.for_zones.iter().any(|name| name == zone)),
     };
     let ready: Vec<_> = endpoints.iter().filter(|endpoint| endpoint.ready && hinted(endpoint)).collect();
     if ready.is_empty() { endpoints.iter().filter(|endpoint| is_draining(endpoint)).collect() } else { ready }
@@ -98,11 +98,11 @@ fn is_draining(endpoint: &Endpoint) -> bool {
 fn hints_to_follow(endpoints: &[Endpoint], node: &str, zone: Option<&str>) -> Hints {
     let mut ready = endpoints.iter().filter(|endpoint| endpoint.ready);
     let complete = |hinted: fn(&Endpoint) -> bool| endpoints.iter().filter(|e| e.ready).all(hinted);
-    if ready.clone().any(|e| e.for_nodes.contains(node)) && complete(|e| !e.for_nodes.is_empty()) {
+    if ready.clone().any(|e| e.for_nodes.iter().any(|name| name == node)) && complete(|e| !e.for_nodes.is_empty()) {
         return Hints::SameNode;
     }
     let Some(zone) = zone else { return Hints::Ignore };
-    if ready.any(|e| e.for_zones.contains(zone)) && complete(|e| !e.for_zones.is_empty()) {
+    if ready.any(|e| e.for_zones.iter().any(|name| name == zone)) && complete(|e| !e.for_zones.is_empty()) {
         return Hints::SameZone;
     }
     Hints::Ignore

@@ -30,6 +30,14 @@ use cached::Decoder;
 use reflector::{Cache, CatchUp, Reflector};
 pub use skim::Fields;
 
+/// The metadata that an informer itself needs, for [`Builder::keep_fields`].
+pub const IDENTITY: Fields = Fields::Only(&[
+    ("namespace", Fields::All),
+    ("name", Fields::All),
+    ("uid", Fields::All),
+    ("resourceVersion", Fields::All),
+]);
+
 /// An informer compresses objects only while it has at least this many.
 const MIN_OBJECTS_TO_COMPRESS: usize = 64;
 

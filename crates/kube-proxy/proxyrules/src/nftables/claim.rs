@@ -35,7 +35,7 @@ pub(super) struct PortClaim {
 
 #[derive(Debug)]
 pub(super) struct Route {
-    pub steps: Vec<ChainStep>,
+    pub steps: Box<[ChainStep]>,
     /// The endpoints, indexed by the random number that picks them.
     pub slots: Vec<SocketAddr>,
 }
@@ -136,7 +136,7 @@ fn route(
 ) -> Route {
     if endpoints.is_empty() {
         let refusal = if port.used.any { ChainStep::Drop } else { ChainStep::Reject };
-        return Route { steps: vec![refusal], slots: Vec::new() };
+        return Route { steps: [refusal].into(), slots: Vec::new() };
     }
     let protocol = port.service.protocol;
     let slots: Vec<_> = endpoints.iter().map(|endpoint| endpoint.address).collect();
