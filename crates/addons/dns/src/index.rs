@@ -24,7 +24,8 @@ pub struct Index {
     lower_zone: LowerName,
     soa: Record,
     names: HashMap<LowerName, NameNode, ahash::RandomState>,
-    reverse: HashMap<IpAddr, Vec<(ServiceKey, Record)>, ahash::RandomState>,
+    /// The names of each address, with the Service that they belong to.
+    reverse: HashMap<IpAddr, Vec<(Arc<ServiceKey>, Name)>, ahash::RandomState>,
     owned: HashMap<ServiceKey, ServiceNames, ahash::RandomState>,
 }
 
@@ -99,10 +100,10 @@ impl Index {
     /// Returns the PTR records of an address. Any user can list a cluster IP as an endpoint, so only the shortest names
     /// are returned, which keeps the Service's own.
     pub fn ptr_records(&self, ip: IpAddr) -> Vec<Record> {
-        let all = || self.reverse.get(&ip).into_iter().flatten().map(|(_, record)| record);
-        let labels = |record: &Record| if let RData::PTR(name) = &record.data { name.0.num_labels() } else { 0 };
-        let least = all().map(labels).min();
-        all().filter(|record| Some(labels(record)) == least).cloned().collect()
+        let all = || self.reverse.get(&ip).into_iter().flatten().map(|(_, name)| name);
+        let least = all().map(Name::num_labels).min();
+        let record = |name: &Name| Record::from_rdata(Name::from(ip), TTL, RData::PTR(PTR(name.clone())));
+        all().filter(|name| Some(name.num_labels()) == least).map(record).collect()
     }
 
     /// Adds `<namespace>.svc` and `<namespace>.pod`, which exist even if the namespace has no Service.
@@ -126,15 +127,14 @@ impl Index {
         for name in old.forward.iter().filter(|name| !records.forward.contains_key(*name)) {
             self.clear_records(name);
         }
-        let mut owned = ServiceNames::default();
-        for (name, entry) in records.forward {
-            owned.forward.push(name.clone());
-            self.set_records(name, entry);
-        }
+        let owned = ServiceNames {
+            forward: records.forward.keys().cloned().collect(),
+            reverse: records.reverse.iter().map(|(ip, _)| *ip).collect(),
+        };
+        records.forward.into_iter().for_each(|(name, entry)| self.set_records(name, entry));
+        let owner = Arc::new(key.clone());
         for (ip, name) in records.reverse {
-            owned.reverse.push(ip);
-            let record = Record::from_rdata(Name::from(ip), TTL, RData::PTR(PTR(name)));
-            self.reverse.entry(ip).or_default().push((key.clone(), record));
+            self.reverse.entry(ip).or_insert_with(|| Vec::with_capacity(1)).push((owner.clone(), name));
         }
         self.owned.insert(key.clone(), owned);
     }
@@ -152,7 +152,7 @@ impl Index {
     fn remove_reverse(&mut self, key: &ServiceKey, ips: &[IpAddr]) {
         for ip in ips {
             let Some(records) = self.reverse.get_mut(ip) else { continue };
-            records.retain(|(owner, _)| owner != key);
+            records.retain(|(owner, _)| **owner != *key);
             if records.is_empty() {
                 self.reverse.remove(ip);
             }

@@ -83,6 +83,10 @@ pub fn records_of<'a>(
             names.0.reverse.push((*ip, name));
         }
     }
+    // Most names have one record, but room for four.
+    for name in names.0.forward.values_mut() {
+        (name.records, name.glue) = (name.records.clone(), name.glue.clone());
+    }
     names.0
 }
 

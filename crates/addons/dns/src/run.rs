@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use anyhow::Context;
-use client::informer::{Change, Informer, Key};
+use client::informer::{Change, Fields, IDENTITY, Informer, Key};
 use ipnet::IpNet;
 use k8s_openapi::api::core::v1::{Namespace, Node, NodeStatus, Pod, Service};
 use k8s_openapi::api::discovery::v1::EndpointSlice;
@@ -29,6 +29,20 @@ use crate::server::Sockets;
 
 /// How long the first queries wait in their sockets for the initial sync, instead of failing.
 const INITIAL_SYNC_WAIT: Duration = Duration::from_secs(1);
+
+const SERVICE_FIELDS: Fields =
+    Fields::Only(&[("metadata", IDENTITY), ("spec", Fields::Except(&[("selector", Fields::None)]))]);
+const SLICE_FIELDS: Fields = Fields::Except(&[
+    (
+        "metadata",
+        Fields::Except(&[
+            ("managedFields", Fields::None),
+            ("annotations", Fields::None),
+            ("ownerReferences", Fields::None),
+        ]),
+    ),
+    ("endpoints", Fields::Only(&[("addresses", Fields::All), ("hostname", Fields::All), ("conditions", Fields::All)])),
+]);
 
 /// Runs until the token is cancelled and the lame duck period is over.
 pub async fn run(config: Config, shutdown: CancellationToken) -> anyhow::Result<()> {
@@ -168,11 +182,7 @@ async fn watch_pods(
 fn watch_services(client: &kube::Client, cluster: &Arc<Cluster>, token: &CancellationToken) -> Informer<Service> {
     let cluster = cluster.clone();
     Informer::builder(Api::<Service>::all(client.clone()), watcher::Config::default())
-        .trim(|service| {
-            service.metadata.managed_fields = None;
-            service.metadata.annotations = None;
-            service.status = None;
-        })
+        .keep_fields(SERVICE_FIELDS)
         .on_change(move |change| match change {
             Change::Added(service) | Change::Updated { new: service, .. } => cluster.set_service(service.clone()),
             Change::Deleted(service) => {
@@ -186,10 +196,7 @@ fn watch_services(client: &kube::Client, cluster: &Arc<Cluster>, token: &Cancell
 fn watch_slices(client: &kube::Client, cluster: &Arc<Cluster>, token: &CancellationToken) -> Informer<EndpointSlice> {
     let cluster = cluster.clone();
     Informer::builder(Api::<EndpointSlice>::all(client.clone()), watcher::Config::default())
-        .trim(|slice| {
-            slice.metadata.managed_fields = None;
-            slice.metadata.annotations = None;
-        })
+        .keep_fields(SLICE_FIELDS)
         .on_change(move |change| match change {
             Change::Added(slice) => cluster.set_slice(slice.clone()),
             Change::Updated { old, new } => cluster.replace_slice(old, new.clone()),

@@ -6,12 +6,13 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use client::informer::Informer;
+use client::informer::{Change, Fields, Informer, Key};
 use controllers::balancer::{AddressRange, announcing_node, ingress};
+use controllers::endpoint_slice::SERVICE_NAME;
 use k8s_openapi::api::core::v1::{Node, Service};
 use k8s_openapi::api::discovery::v1::EndpointSlice;
 use kube::runtime::watcher;
-use kube::{Api, Client};
+use kube::{Api, Client, ResourceExt as _};
 use tokio::sync::Notify;
 use tokio_util::sync::CancellationToken;
 
@@ -21,6 +22,17 @@ use crate::plan::host_ips;
 /// The interval of resyncs, because another program may remove an address without this daemon being notified.
 const CHECK_PERIOD: Duration = Duration::from_secs(30);
 const RETRY_DELAY: Duration = Duration::from_secs(1);
+const SLICE_FIELDS: Fields = Fields::Except(&[
+    (
+        "metadata",
+        Fields::Except(&[
+            ("managedFields", Fields::None),
+            ("annotations", Fields::None),
+            ("ownerReferences", Fields::None),
+        ]),
+    ),
+    ("endpoints", Fields::Only(&[("nodeName", Fields::All), ("conditions", Fields::All)])),
+]);
 
 pub(crate) struct LoadBalancerAnnouncer {
     node_name: String,
@@ -47,10 +59,18 @@ impl LoadBalancerAnnouncer {
             .trim(|service: &mut Service| service.metadata.managed_fields = None)
             .on_change(move |_| waker.notify_one())
             .start(token.clone());
-        let waker = wake.clone();
+        let (waker, known) = (wake.clone(), services.clone());
+        let is_relevant = move |slice: &EndpointSlice| {
+            let service = Key { name: slice.labels().get(SERVICE_NAME).cloned().unwrap_or_default(), ..Key::of(slice) };
+            known.get(&service).is_some()
+        };
         let slices = Informer::builder(Api::<EndpointSlice>::all(client.clone()), watcher::Config::default())
-            .trim(|slice: &mut EndpointSlice| slice.metadata.managed_fields = None)
-            .on_change(move |_| waker.notify_one())
+            .keep_fields(SLICE_FIELDS)
+            .on_change(move |change| {
+                if is_relevant(change.object()) || matches!(change, Change::Updated { old, .. } if is_relevant(old)) {
+                    waker.notify_one();
+                }
+            })
             .start(token.clone());
         let addresses = Addresses::connect()?;
         Ok(Self { node_name: node_name.to_owned(), pool, nodes, services, slices, addresses, wake })
