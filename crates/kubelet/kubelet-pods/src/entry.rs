@@ -201,6 +201,18 @@ impl PodEntry {
         self.allocation.lock().apply_to(pod)
     }
 
+    /// Like [`PodEntry::allocated_pod`] for callers that ignore the status, so most pods need no copy. Returns `None` if
+    /// the pod has terminated.
+    pub(crate) fn active_spec(&self) -> Option<Arc<Pod>> {
+        let pod = self.desired().pod;
+        if podsync::pod::is_terminal(&pod) || self.view.lock().status.as_ref().is_some_and(has_terminal_phase) {
+            return None;
+        }
+        let has_pod_limits = pod.spec.as_ref().is_some_and(|spec| spec.resources.is_some());
+        let is_allocated = !has_pod_limits && *self.allocation.lock() == Allocation::of(&pod);
+        Some(if is_allocated { pod } else { Arc::new(self.allocated_pod()) })
+    }
+
     /// Returns the source's pod with the kubelet's own status, and with pod-level limits copied to its containers.
     pub fn pod(&self) -> Pod {
         let mut pod = Pod::clone(&self.desired.lock().pod);

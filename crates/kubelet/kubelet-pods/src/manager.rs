@@ -149,7 +149,16 @@ impl Pods {
     /// and a rejection is final.
     pub(crate) fn competing_with_admission(&self, pod: &Pod) -> [Vec<Arc<Pod>>; 2] {
         let stays = |entry: &PodEntry| entry.uid != spec::uid(pod) && !entry.desired().removed;
-        [Some(true), None].map(|state| self.active_matching(|entry| stays(entry) && *entry.is_admitted.lock() == state))
+        [Some(true), None].map(|state| self.active_specs(|entry| stays(entry) && *entry.is_admitted.lock() == state))
+    }
+
+    /// Like [`Self::active_except`] for all pods, but their statuses may be outdated.
+    pub(crate) fn admitted_specs(&self) -> Vec<Arc<Pod>> {
+        self.active_specs(|entry| *entry.is_admitted.lock() == Some(true))
+    }
+
+    fn active_specs(&self, counts: impl Fn(&PodEntry) -> bool) -> Vec<Arc<Pod>> {
+        self.all().iter().filter(|entry| counts(entry)).filter_map(|entry| entry.active_spec()).collect()
     }
 
     fn active_matching(&self, counts: impl Fn(&Arc<PodEntry>) -> bool) -> Vec<Arc<Pod>> {

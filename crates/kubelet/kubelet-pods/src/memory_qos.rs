@@ -63,7 +63,7 @@ async fn update_all_pods(deps: &dyn ResizerDeps, pods: &Pods) -> anyhow::Result<
     for entry in pods.all() {
         entry.wait_for_first_sync().await;
     }
-    deps.cgroups().set_burstable_shares(&pods.active_except(""));
+    deps.cgroups().set_burstable_shares(&pods.admitted_specs());
     deps.cgroups().sync_qos_cgroups().await?;
     let mut outcome = Ok(());
     for entry in pods.all() {

@@ -210,7 +210,7 @@ async fn relist(deps: &Arc<dyn PlegDeps>, pods: &Arc<Pods>, relisted: &watch::Se
             continue;
         }
         cpu_manager::reconcile(&**deps).await;
-        deps.cgroups().set_burstable_shares(&pods.active_except(""));
+        deps.cgroups().set_burstable_shares(&pods.admitted_specs());
         if let Err(error) = deps.cgroups().sync_qos_cgroups().await {
             tracing::warn!(error = format!("{error:#}"), "failed to set up pod cgroups");
         }

@@ -59,7 +59,7 @@ pub async fn run(deps: Arc<dyn HasApi>, entry: Arc<PodEntry>, mut states: watch:
             {
                 continue;
             }
-            match write(deps.api(), &entry, &status).await {
+            match Box::pin(write(deps.api(), &entry, &status)).await {
                 Ok(()) => break,
                 Err(error) => {
                     tracing::warn!(%error, pod = entry.uid, "failed to update pod status");

@@ -25,7 +25,7 @@ use kubelet_node::certificates::{self, Role, bootstrap};
 use kubelet_node::{capacity, csi_limits, eviction, image_gc, kernel, lease, register, shutdown};
 use kubelet_pods::manager::Pods;
 use kubelet_pods::worker::WorkerDeps;
-use kubelet_pods::{admission, backup, memory_qos, pleg, static_pods};
+use kubelet_pods::{admission, backup, container, memory_qos, pleg, static_pods};
 use kubelet_runtime::cgroups::Cgroups;
 use kubelet_runtime::images::Images;
 use kubelet_server::auth::Authenticator;
@@ -97,7 +97,10 @@ pub async fn build(settings: Settings, token: &CancellationToken) -> anyhow::Res
     };
     let services = api.clone().map(|api| {
         let services: Api<Service> = Api::all(api);
-        Informer::builder(services, watcher::Config::default()).start(token.clone())
+        Informer::builder(services, watcher::Config::default())
+            .keep_fields(container::services::FIELDS)
+            .compressed()
+            .start(token.clone())
     });
     let ctx = Arc::new(Context {
         images: Images::new(cri.clone(), events.clone(), objects.clone(), &settings, api.clone()),

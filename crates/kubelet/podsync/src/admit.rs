@@ -127,9 +127,10 @@ pub fn victims_for_static_pods<'a>(
 
 fn has_port_conflict<'a>(pod: &Pod, others: impl Iterator<Item = &'a Pod>) -> bool {
     let wanted = PodInfo::new(pod).host_ports;
-    others
-        .flat_map(|other| PodInfo::new(other).host_ports)
-        .any(|taken| wanted.iter().any(|port| port.conflicts_with(&taken)))
+    !wanted.is_empty()
+        && others
+            .flat_map(|other| PodInfo::new(other).host_ports)
+            .any(|taken| wanted.iter().any(|port| port.conflicts_with(&taken)))
 }
 
 pub(crate) fn fits<'a>(
@@ -146,8 +147,8 @@ pub(crate) fn fits<'a>(
     for name in COUNTED_RESOURCES.into_iter().filter(|name| allocatable.contains_key(*name)).chain(huge) {
         let total = allocatable.get(name).map_or(0, quantity::milli);
         let wanted = resources::pod_request_milli(pod, name);
-        let used = resources::requested_milli(running.clone(), name);
-        if wanted > 0 && used.saturating_add(wanted) > total {
+        let used = if wanted > 0 { resources::requested_milli(running.clone(), name) } else { continue };
+        if used.saturating_add(wanted) > total {
             // The message has CPU in millicores, and other resources in whole units.
             let unit = if name == "cpu" { 1 } else { 1000 };
             return Err(insufficient_resource(name, wanted / unit, used / unit, total / unit));

@@ -117,8 +117,13 @@ async fn environment(deps: &dyn ContainerDeps, request: &ContainerRequest<'_>) -
     let links = request.pod.spec.as_ref().and_then(|s| s.enable_service_links).unwrap_or(true);
     let services = match deps.services() {
         Some(informer) if informer.is_synced() => {
-            let list = informer.list();
-            services::variables(list.iter().map(AsRef::as_ref), spec::namespace(request.pod), links)
+            let api_server = informer.get(&client::informer::Key::new("default", "kubernetes"));
+            let linked = if links { informer.list_in(spec::namespace(request.pod)) } else { Vec::new() };
+            services::variables(
+                api_server.iter().chain(&linked).map(AsRef::as_ref),
+                spec::namespace(request.pod),
+                links,
+            )
         }
         Some(_) if !spec::is_static(request.pod) => {
             return Err("services have not yet been read at least once, cannot construct envs".into());

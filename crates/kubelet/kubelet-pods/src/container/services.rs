@@ -2,10 +2,17 @@
 
 use std::collections::BTreeMap;
 
+use client::informer::{Fields, IDENTITY};
 use k8s_openapi::api::core::v1::Service;
 use kubelet_common::accessors;
 
 use crate::probes::http::authority;
+
+/// The fields of a Service that the variables need.
+pub const FIELDS: Fields = Fields::Only(&[
+    ("metadata", IDENTITY),
+    ("spec", Fields::Only(&[("clusterIP", Fields::All), ("ports", Fields::All)])),
+]);
 
 fn variable_prefix(name: &str) -> String {
     name.to_uppercase().replace('-', "_")

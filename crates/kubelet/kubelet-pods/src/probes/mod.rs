@@ -222,7 +222,7 @@ impl ProbeTask {
             let variables = || self.container.env.iter().flatten();
             let value = |name: &str| Some(variables().rfind(|var| var.name == name)?.value.clone().unwrap_or_default());
             let command = podsync::expand::expand_all(&exec.command, value)?;
-            let answer = self.deps.cri().exec_sync(&self.id, command.clone(), timeout).await;
+            let answer = Box::pin(self.deps.cri().exec_sync(&self.id, command.clone(), timeout)).await;
             return exec_result(answer, &command, timeout);
         }
         let ips = self.entry.view().status.and_then(|s| s.pod_ip);
@@ -230,7 +230,7 @@ impl ProbeTask {
         if let Some(action) = &self.probe.http_get {
             let target = http::Target::of(&self.container, action, &ip)?;
             let options = http::RequestOptions { action, user_agent: &http::probe_user_agent(), timeout };
-            return Ok(http_result(http::get(&target, &options).await));
+            return Ok(http_result(Box::pin(http::get(&target, &options)).await));
         }
         let failed = |result: Result<(), String>| result.map_or_else(ProbeResult::Failure, |()| ProbeResult::Success);
         if let Some(tcp) = &self.probe.tcp_socket {
@@ -240,7 +240,7 @@ impl ProbeTask {
         }
         let grpc = self.probe.grpc.as_ref().ok_or("missing probe handler")?;
         let service = grpc.service.as_deref().unwrap_or_default();
-        Ok(failed(grpc::check(&ip, grpc.port, service, timeout).await))
+        Ok(failed(Box::pin(grpc::check(&ip, grpc.port, service, timeout)).await))
     }
 }
 

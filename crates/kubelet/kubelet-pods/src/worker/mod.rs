@@ -421,7 +421,7 @@ impl Worker {
 
     fn update_qos_cgroups(&self, pod: &Pod) {
         if podsync::qos::class(pod) == podsync::qos::Qos::Burstable || self.deps.cgroups().memory_qos().is_some() {
-            self.deps.cgroups().set_burstable_shares(&self.pods.active_except(""));
+            self.deps.cgroups().set_burstable_shares(&self.pods.admitted_specs());
         }
     }
 
