@@ -16,7 +16,7 @@ use crate::api::connection::{ApiRequest, Connection};
 
 /// Number of concurrent requests in [`Client::send_all`].
 pub const WRITERS: usize = 64;
-const WRITERS_PER_CONNECTION: usize = 16;
+const CONNECTIONS: usize = 4;
 
 pub struct Client {
     address: SocketAddr,
@@ -79,9 +79,14 @@ impl Client {
 
     /// Sends `count` requests in a closed loop. Requests `n` and `n + WRITERS` never overlap.
     pub async fn send_all(&self, count: usize, request: &dyn Fn(usize) -> ApiRequest) -> Result<()> {
-        let connections = self.connections(WRITERS / WRITERS_PER_CONNECTION).await?;
-        let writers = (0..WRITERS).map(async |writer| {
-            for n in (writer..count).step_by(WRITERS) {
+        self.send_from(WRITERS, count, request).await
+    }
+
+    /// Like [`Self::send_all`], with so many concurrent requests.
+    pub async fn send_from(&self, writers: usize, count: usize, request: &dyn Fn(usize) -> ApiRequest) -> Result<()> {
+        let connections = self.connections(CONNECTIONS).await?;
+        let writers = (0..writers).map(async |writer| {
+            for n in (writer..count).step_by(writers) {
                 let (request, sent) = (request(n), Instant::now());
                 connections[writer % connections.len()].send(request).await?;
                 self.latencies.lock().await.push(sent.elapsed().as_secs_f64() * 1e3);

@@ -121,7 +121,7 @@ struct Sizes {
 
 impl Flags {
     fn wants(&self, row: Row) -> bool {
-        let is_possible = self.crd_dir.is_some() || !OPERATOR_ROWS.contains(&row);
+        let is_possible = self.crd_dir.is_some() || row < Row::CrdCreate;
         self.only.is_empty() && is_possible || self.only.contains(&row)
     }
 
@@ -145,7 +145,7 @@ impl Flags {
              Gateway API release, or select other rows with --only",
             self.crd().display()
         );
-        if self.wants_any(OPERATOR_ROWS) {
+        if self.wants_any(OPERATOR_ROWS) || self.wants_any(SPREAD_ROWS) {
             let set = CrdSet::read(self.crd_dir.as_deref().context("the selected rows need --crd-dir")?)?;
             ensure!(
                 self.sizes.crds >= 2 * set.len(),
@@ -183,6 +183,8 @@ const OPERATOR_ROWS: &[Row] = &[
     Row::HelmMemory,
     Row::HelmAnonymousMemory,
 ];
+
+const SPREAD_ROWS: &[Row] = &[Row::SpreadCreate, Row::SpreadStatus, Row::SpreadSecret];
 
 const SCENARIOS: &[Scenario] = &[
     Scenario {
@@ -242,6 +244,11 @@ const SCENARIOS: &[Scenario] = &[
         name: "operators",
         rows: OPERATOR_ROWS,
         run: |plane, flags| Box::pin(operator_scenarios::measure_operator_load(plane, flags)),
+    },
+    Scenario {
+        name: "spread",
+        rows: SPREAD_ROWS,
+        run: |plane, flags| Box::pin(operator_scenarios::measure_spread_writes(plane, flags)),
     },
 ];
 

@@ -19,8 +19,8 @@ use super::crd_set::{Crd, CrdSet};
 use super::meter::{Cost, measure, wait_until_quiet};
 use super::report::{Figure, Figures, Row};
 use crate::api::connection::ApiRequest;
-use crate::control_plane::ControlPlane;
 use crate::control_plane::requests::{merge_patch, post};
+use crate::control_plane::{ControlPlane, WRITERS};
 use crate::measure::median;
 
 /// The CRDs that follow this many are the baseline with which the cost of the last CRDs is compared.
@@ -33,6 +33,10 @@ pub(super) const LEASES: &str = "/apis/coordination.k8s.io/v1/namespaces/default
 const OPENAPI_READS: usize = 10;
 pub(super) const LEADERS: usize = 30;
 const RENEWALS: usize = 100;
+/// So few clients give the servers little to batch.
+const FEW_CLIENTS: usize = 4;
+/// 130 kB in base64.
+const LARGE_SECRET_BYTES: usize = 97_500;
 
 /// Measures CRDs, custom resources and then Helm releases. Each builds on the one before, so only the last is optional.
 pub async fn measure_operator_load(plane: &ControlPlane, flags: &Flags) -> Result<Figures> {
@@ -54,6 +58,31 @@ pub async fn measure_operator_load(plane: &ControlPlane, flags: &Flags) -> Resul
         figures.extend(helm_releases(plane, sizes.releases).await?);
         sleep(settle).await;
         figures.extend(memory(plane, Row::HelmMemory, Row::HelmAnonymousMemory)?);
+    }
+    Ok(figures)
+}
+
+/// Measures a few clients whose writes are spread over many kinds, which are copies of the Certificate CRD.
+pub async fn measure_spread_writes(plane: &ControlPlane, flags: &Flags) -> Result<Figures> {
+    let set = CrdSet::read(flags.crd_dir.as_deref().context("--crd-dir is not set")?)?;
+    let crds = set.certificates(flags.sizes.crds * set.len());
+    plane.api.send_from(FEW_CLIENTS, crds.len(), &|n| post(CRDS, &crds[n].manifest())).await?;
+    try_join_all(crds.iter().map(|crd| until_discovered(plane, crd))).await?;
+    sleep(NEW_CRD_DELAY).await;
+    let [creates, patches] = certificate_writes(&crds, flags.sizes.custom_resources);
+    let secret = |n| {
+        post(
+            SECRETS,
+            &json!({"metadata": {"name": format!("s-{n}")}, "data": {"a": random_data(n, LARGE_SECRET_BYTES)}}),
+        )
+    };
+    let mut figures = Figures::new();
+    for (row, requests) in [
+        (Row::SpreadCreate, creates),
+        (Row::SpreadStatus, patches),
+        (Row::SpreadSecret, (0..flags.sizes.releases).map(secret).collect()),
+    ] {
+        figures.extend([send_measured(plane, row, FEW_CLIENTS, requests).await?]);
     }
     Ok(figures)
 }
@@ -126,12 +155,24 @@ pub(super) async fn first_writes(plane: &ControlPlane, set: &CrdSet, count: usiz
     Ok(Figure { value: times.into_iter().fold(0.0, f64::max), details })
 }
 
-async fn send_measured(plane: &ControlPlane, row: Row, requests: Vec<ApiRequest>) -> Result<(Row, Figure)> {
-    let work = async { plane.api.send_all(requests.len(), &|n| requests[n].clone()).await };
+async fn send_measured(
+    plane: &ControlPlane,
+    row: Row,
+    writers: usize,
+    requests: Vec<ApiRequest>,
+) -> Result<(Row, Figure)> {
+    let work = async { plane.api.send_from(writers, requests.len(), &|n| requests[n].clone()).await };
     Ok((row, cpu_figure(measure(plane, row, requests.len(), work).await?)))
 }
 
 pub(super) async fn certificates(plane: &ControlPlane, crds: &[Crd<'_>], count: usize) -> Result<[(Row, Figure); 2]> {
+    let [creates, patches] = certificate_writes(crds, count);
+    let created = send_measured(plane, Row::CustomCreate, WRITERS, creates).await?;
+    Ok([created, send_measured(plane, Row::CustomStatus, WRITERS, patches).await?])
+}
+
+/// Returns the requests that create Certificates, and those that patch their status.
+fn certificate_writes(crds: &[Crd<'_>], count: usize) -> [Vec<ApiRequest>; 2] {
     let create = |n: usize| {
         let (crd, name) = (&crds[n % crds.len()], format!("web-{n}"));
         let mut certificate = crd.object(&name);
@@ -146,8 +187,7 @@ pub(super) async fn certificates(plane: &ControlPlane, crds: &[Crd<'_>], count: 
         "message": "Certificate is up to date and has not expired", "lastTransitionTime": "2026-01-01T00:00:00Z"});
     let status = json!({"status": {"conditions": [ready], "notAfter": "2026-04-01T00:00:00Z", "revision": 1}});
     let patch = |n: usize| merge_patch(format!("{}/web-{n}/status", crds[n % crds.len()].collection()), &status);
-    let created = send_measured(plane, Row::CustomCreate, (0..count).map(create).collect()).await?;
-    Ok([created, send_measured(plane, Row::CustomStatus, (0..count).map(patch).collect()).await?])
+    [(0..count).map(create).collect(), (0..count).map(patch).collect()]
 }
 
 /// Creates the Lease of operator `n`.
@@ -197,12 +237,16 @@ fn release_name(n: usize, version: usize) -> String {
     format!("sh.helm.release.v1.app-{n}.v{version}")
 }
 
+fn random_data(seed: usize, bytes: usize) -> String {
+    let mut data = vec![0; bytes];
+    StdRng::seed_from_u64(seed as u64).fill_bytes(&mut data);
+    BASE64_STANDARD.encode(data)
+}
+
 pub(crate) fn release_secret(n: usize, version: usize, status: &str) -> Value {
-    let mut data = vec![0; RELEASE_BYTES];
-    StdRng::seed_from_u64((2 * n + version) as u64).fill_bytes(&mut data);
     let labels = json!({"owner": "helm", "name": format!("app-{n}"), "status": status, "version": version.to_string()});
     json!({"metadata": {"name": release_name(n, version), "labels": labels}, "type": "helm.sh/release.v1",
-        "data": {"release": BASE64_STANDARD.encode(data)}})
+        "data": {"release": random_data(2 * n + version, RELEASE_BYTES)}})
 }
 
 /// Adds the version after `from`, marks that as superseded, and deletes it as if the history were full.
@@ -214,7 +258,7 @@ pub(crate) fn upgrade(n: usize, from: usize) -> [ApiRequest; 3] {
 
 async fn helm_releases(plane: &ControlPlane, count: usize) -> Result<[(Row, Figure); 2]> {
     let installs = (0..count).map(|n| post(SECRETS, &release_secret(n, 1, "deployed"))).collect();
-    let created = send_measured(plane, Row::SecretCreate, installs).await?;
+    let created = send_measured(plane, Row::SecretCreate, WRITERS, installs).await?;
     let mut steps = [Vec::new(), Vec::new(), Vec::new()];
     for requests in (0..count).map(|n| upgrade(n, 1)) {
         steps.iter_mut().zip(requests).for_each(|(step, request)| step.push(request));

@@ -80,6 +80,12 @@ pub enum Row {
     HelmMemory,
     /// The anonymous part of that memory
     HelmAnonymousMemory,
+    /// CPU time of the four daemons per custom resource that one of four clients creates, among --crds kinds
+    SpreadCreate,
+    /// The same per merge patch of a status
+    SpreadStatus,
+    /// The same per Secret of 130 kB
+    SpreadSecret,
 }
 
 impl Row {
@@ -110,6 +116,9 @@ impl Row {
             | Row::OpenapiDocument
             | Row::OpenapiReread
             | Row::SecretCreate
+            | Row::SpreadCreate
+            | Row::SpreadStatus
+            | Row::SpreadSecret
             | Row::HelmUpgrade => "ms",
             Row::Apply | Row::Httproute => "writes/s",
             Row::Scheduling | Row::Preemption => "pods/s",
@@ -150,6 +159,9 @@ impl Row {
             Row::CrdMemory => format!("Memory with {crds} CRDs"),
             Row::CrdAnonymousMemory => format!("Anonymous with {crds} CRDs"),
             Row::SecretCreate => "CPU per Helm Secret".into(),
+            Row::SpreadCreate => format!("CPU per create, {crds} kinds"),
+            Row::SpreadStatus => format!("CPU per patch, {crds} kinds"),
+            Row::SpreadSecret => "CPU per 130 kB Secret".into(),
             Row::HelmUpgrade => "CPU per Helm upgrade".into(),
             Row::HelmMemory => format!("Memory with {releases} releases"),
             Row::HelmAnonymousMemory => format!("Anonymous with {releases} releases"),
