@@ -152,7 +152,7 @@ build() {
         compile --bins --tests
     else
         compile
-        [ "${PROFILE:-release}" != release ] || build_whole store
+        [ "${PROFILE:-release}" != release ] || { build_whole store && build_kubelet; }
     fi
     build_static
 }
@@ -160,8 +160,11 @@ build() {
 # build_cluster: only the programs that a local cluster needs.
 build_cluster() {
     if [ "${PROFILE:-release}" = release ]; then
-        build_programs xtask "${programs[@]}"
+        local others
+        mapfile -t others < <(printf '%s\n' "${programs[@]}" | grep -vx kubelet)
+        build_programs xtask "${others[@]}"
         build_whole store
+        build_kubelet
     else
         build_programs xtask kube-store "${programs[@]}"
     fi
@@ -179,6 +182,7 @@ build_only() {
     for one in "$@"; do
         case "$one" in
             kube-apiserver | kube-controller-manager | kube-scheduler) whole+=("${one#kube-}") ;;
+            kubelet) build_kubelet ;;
             *) others+=("$one") ;;
         esac
     done
@@ -204,7 +208,7 @@ compile() {
     esac
     need_build
     local profile="${PROFILE:-release}" selection=(--workspace "${apart[@]}")
-    [ "$profile" != release ] || selection+=(--exclude store)
+    [ "$profile" != release ] || selection+=(--exclude store --exclude kubelet)
     [[ $profile != local && $profile != dev ]] || local -x EXTRA_CFLAGS="$quick_cflags"
     # Naming a test turns on the features of the dev-dependencies, as in hack/test.
     [ "$profile" != dev ] || selection=("${tested[@]}" --test e2e)
@@ -236,6 +240,13 @@ build_whole() {
         rm -f "$(bin)/kube-$crate"
         "${cross_prefix:-}strip" -o "$(bin)/kube-$crate" "$built"
     done
+}
+
+# build_kubelet: the kubelet, optimized as a whole for size, and put beside the others.
+build_kubelet() {
+    need_build
+    (cd "$root" && timed "building kubelet (profile small)" cargo build --profile small -p kubelet --bin kubelet)
+    install -D "$(PROFILE=small bin)/kubelet" "$(bin)/kubelet"
 }
 
 # can_reorder: whether hack/layout is wanted and can run on this host.

@@ -4,11 +4,11 @@
 . "$(dirname "$0")/../lib.sh"
 
 # A copy of the scripts in which nothing is compiled: plain programs are `true`, and reordered ones are `false`.
-mkdir -p docs target/{release,whole}
+mkdir -p docs target/{release,whole,small}
 cp -r "$checkout"/{hack,deploy,LICENSE,README.md} . && cp README.md docs
-printf '%s() { :; }\n' require cargo compile build_static can_reorder >>hack/lib.sh
+printf '%s() { :; }\n' require need_build cargo compile build_static can_reorder >>hack/lib.sh
 for program in $(bash -c '. hack/lib.sh; echo "${programs[@]}"') kube-store pause cluster-bench; do
-    for profile in release whole; do cp /bin/true "target/$profile/$program"; done
+    for profile in release whole small; do cp /bin/true "target/$profile/$program"; done
 done
 export PROFILE=release CARGO_TARGET_DIR="$work/target"
 unset BUILT
