@@ -71,7 +71,13 @@ fn compare_encoded(before: &[u8], after: &[u8], omits_status: bool) -> Option<bo
     if !omits_status {
         return Some(old_tail != new_tail);
     }
-    Some(old_tail[..status_offset(old_tail)?] != new_tail[..status_offset(new_tail)?])
+    Some(before_status(old_tail)? != before_status(new_tail)?)
+}
+
+/// Cuts off the last member if that is `status`, or only the closing brace if the object has no status yet.
+fn before_status(tail: &[u8]) -> Option<&[u8]> {
+    let without_status = || memchr::memmem::find(tail, br#""status":"#).is_none().then_some(tail.len() - 1);
+    Some(&tail[..status_offset(tail).or_else(without_status)?])
 }
 
 /// Returns the bytes between resourceVersion and managedFields, and those after managedFields.

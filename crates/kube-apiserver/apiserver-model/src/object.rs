@@ -12,6 +12,7 @@ use bytes::{BufMut, Bytes, BytesMut};
 use serde_json::{Map, Value};
 
 const METADATA: &[u8] = b"\"metadata\":{";
+const LONG_TEXT_BYTES: usize = 1024;
 const CANONICAL_START: &[u8] = b"{\"kind\":\"";
 
 /// Encodes an object in its stored form.
@@ -83,8 +84,25 @@ fn write_members<'a>(out: &mut Vec<u8>, members: impl Iterator<Item = (&'a Strin
         }
         write_json(out, key);
         out.push(b':');
-        write_json(out, value);
+        match value {
+            Value::Object(data) if key == "data" => {
+                out.push(b'{');
+                write_members(out, data.iter(), true);
+                out.push(b'}');
+            }
+            // The encoder looks at one byte at a time, and a Secret's values are long.
+            Value::String(text) if text.len() >= LONG_TEXT_BYTES && !needs_escapes(text) => {
+                out.reserve(text.len() + LONG_TEXT_BYTES);
+                [b"\"", text.as_bytes(), b"\""].into_iter().for_each(|part| out.extend_from_slice(part));
+            }
+            _ => write_json(out, value),
+        }
     }
+}
+
+/// Without an early exit, this loop is vectorized.
+fn needs_escapes(text: &str) -> bool {
+    text.bytes().fold(false, |needs, byte| needs | (byte < b' ') | (byte == b'"') | (byte == b'\\'))
 }
 
 fn write_json(out: &mut Vec<u8>, value: &impl serde::Serialize) {
@@ -314,5 +332,14 @@ mod tests {
     #[test]
     fn a_controllers_revision_is_written_as_in_go() {
         assert!(encode(&json!({"kind": "ControllerRevision", "data": "a&b"})).ends_with(br#""a\u0026b"}"#));
+    }
+
+    #[test]
+    fn long_texts_are_encoded_like_short_ones() {
+        for special in ["", "é\u{7f}", "\"", "\\", "\n", "\u{1f}"] {
+            let data = json!({"a": "x".repeat(LONG_TEXT_BYTES) + special, "b": "", "data": {}});
+            let expected = format!(r#"{{"kind":"","apiVersion":"","metadata":{{}},"data":{data}}}"#);
+            assert_eq!(encode(&json!({"data": data})), expected.as_bytes(), "{special:?}");
+        }
     }
 }

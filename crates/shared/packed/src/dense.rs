@@ -1,7 +1,11 @@
 //! Compresses one large JSON object without a dictionary. Long base64 strings are decoded, and the rest goes to LZ4.
 
+use std::sync::LazyLock;
+
 use base64::Engine as _;
-use base64::prelude::BASE64_STANDARD;
+use base64::engine::{Simd, general_purpose};
+
+static BASE64: LazyLock<Simd> = LazyLock::new(|| Simd::standard(general_purpose::PAD));
 
 /// Base64 strings shorter than this are not decoded, and stay in the JSON text.
 const MIN_BASE64_BYTES: usize = 1024;
@@ -45,17 +49,17 @@ impl Base64 {
 
 fn decode(text: &[u8]) -> Option<Vec<u8>> {
     // The first bytes rule out most other data before any memory is allocated.
-    let is_likely = text.len() >= MIN_BASE64_BYTES && BASE64_STANDARD.decode_slice(&text[..32], &mut [0; 24]).is_ok();
-    is_likely.then(|| BASE64_STANDARD.decode(text).ok()).flatten()
+    let is_likely = text.len() >= MIN_BASE64_BYTES && BASE64.decode_slice(&text[..32], &mut [0; 24]).is_ok();
+    is_likely.then(|| BASE64.decode(text).ok()).flatten()
 }
 
 fn encode(bytes: &[u8], layers: usize, out: &mut Vec<u8>) {
     if layers > 1 {
-        return encode(BASE64_STANDARD.encode(bytes).as_bytes(), layers - 1, out);
+        return encode(BASE64.encode(bytes).as_bytes(), layers - 1, out);
     }
     let start = out.len();
     out.resize(start + bytes.len().div_ceil(3) * 4, 0);
-    BASE64_STANDARD.encode_slice(bytes, &mut out[start..]).expect("the room was made for it");
+    BASE64.encode_slice(bytes, &mut out[start..]).expect("the room was made for it");
 }
 
 impl CompressedJson {
@@ -117,7 +121,7 @@ mod tests {
 
     fn random_base64(rng: &mut StdRng, size: usize, layers: usize) -> Vec<u8> {
         let bytes = Vec::from_iter((0..size).map(|_| rng.random::<u8>()));
-        (0..layers).fold(bytes, |bytes, _| BASE64_STANDARD.encode(bytes).into_bytes())
+        (0..layers).fold(bytes, |bytes, _| BASE64.encode(bytes).into_bytes())
     }
 
     #[test]

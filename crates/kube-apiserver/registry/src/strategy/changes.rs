@@ -32,6 +32,7 @@ const POD_ADDITIONS: [&str; 8] = [
 const CONTAINERS: [&str; 2] = ["containers", "initContainers"];
 /// The initial capacity of a part's copy.
 const PART_BYTES: usize = 2048;
+const SPARE_BYTES: usize = 128;
 
 /// Exact copies of the parts of a tree that must not change. A flat copy needs no allocation for each field.
 pub(super) struct Snapshot(Vec<(Changed, Vec<u8>)>);
@@ -94,6 +95,8 @@ fn flatten(value: &Value, skipped: &[&str], out: &mut Vec<u8>) {
 }
 
 fn append_tagged_text(tag: u8, text: &str, out: &mut Vec<u8>) {
+    // A large text that filled the buffer exactly would be copied again for the next byte.
+    out.reserve(text.len() + SPARE_BYTES);
     out.push(tag);
     out.extend_from_slice(text.as_bytes());
     // UTF-8 never contains this byte.
