@@ -56,6 +56,8 @@ struct Compiled {
     /// Whether the root or the spec has CEL rules.
     has_spec_rules: bool,
     is_simple: bool,
+    /// Set if this only stands in for a schema that cannot be compiled.
+    error: Option<BadSchema>,
 }
 
 impl Compiled {
@@ -68,12 +70,20 @@ impl Compiled {
             has_spec_rules: !root.rules.is_empty() || root.member("spec").is_some_and(Subschema::has_rules),
             is_simple: quick::is_simple(&root),
             root,
+            error: None,
         })
+    }
+
+    /// Keeps all fields of stored objects, and makes every write invalid.
+    fn broken(error: BadSchema) -> Self {
+        let anything = JSONSchemaProps { x_kubernetes_preserve_unknown_fields: Some(true), ..Default::default() };
+        let compiled = Self::new(&anything, SharedSchemaParts::default()).expect("it has no constraints");
+        Self { error: Some(error), ..compiled }
     }
 }
 
 struct UncompiledSchema {
-    load: Box<dyn Fn() -> JSONSchemaProps + Send + Sync + UnwindSafe + RefUnwindSafe>,
+    load: Box<dyn Fn() -> serde_json::Result<JSONSchemaProps> + Send + Sync + UnwindSafe + RefUnwindSafe>,
     /// Holds the compiled patterns, so that the first use takes a time proportional to the schema's size.
     shared: SharedSchemaParts,
 }
@@ -101,15 +111,17 @@ impl Custom {
         Ok(Self::from_parts(gvk, compiled.into(), None))
     }
 
-    /// Like [`Self::new`], but only checks the schema. It is compiled on first use, and each CEL rule when an object
-    /// first needs it. `load` must return the same schema.
+    /// Like [`Self::new`], but the schema is compiled on first use, and each CEL rule when an object first needs it.
+    ///
+    /// If the schema that `load` returns is given as `checked`, its errors are returned now. Otherwise they make every
+    /// write invalid.
     pub fn new_lazy(
         gvk: Gvk,
-        schema: &JSONSchemaProps,
-        load: impl Fn() -> JSONSchemaProps + Send + Sync + UnwindSafe + RefUnwindSafe + 'static,
+        checked: Option<&JSONSchemaProps>,
+        load: impl Fn() -> serde_json::Result<JSONSchemaProps> + Send + Sync + UnwindSafe + RefUnwindSafe + 'static,
     ) -> Result<Self, BadSchema> {
         let mut shared = SharedSchemaParts::default();
-        Subschema::root(schema, &mut shared)?;
+        checked.map(|schema| Subschema::root(schema, &mut shared)).transpose()?;
         Ok(Self::from_parts(gvk, OnceLock::new(), Some(UncompiledSchema { load: Box::new(load), shared })))
     }
 
@@ -120,7 +132,8 @@ impl Custom {
     fn compiled(&self) -> &Compiled {
         self.compiled.get_or_init(|| {
             let UncompiledSchema { load, shared } = self.deferred.as_ref().expect("other schemas are compiled at once");
-            Compiled::new(&load(), shared.clone()).expect("the same schema was checked before")
+            let schema = load().map_err(|error| BadSchema { path: "openAPIV3Schema".into(), why: error.to_string() });
+            schema.and_then(|schema| Compiled::new(&schema, shared.clone())).unwrap_or_else(Compiled::broken)
         })
     }
 
@@ -292,6 +305,10 @@ impl Custom {
         old: Option<&Value>,
         effort: Effort,
     ) -> ErrorList {
+        if let Some(error) = &self.compiled().error {
+            let why = format!("the schema of the CustomResourceDefinition is invalid: {error}");
+            errors.push(Error::forbidden(&Path::new("<nil>"), &why));
+        }
         let repeats = |object| lists::check(object, self.root(), &Path::default());
         let repeated = repeats(object);
         // As upstream, duplicates are allowed anywhere if the old object had any.

@@ -1,7 +1,7 @@
 //! Builds the kinds of a CRD, and their rows in the resource table.
 
 use std::cmp::Reverse;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use api::jsonpath::{BadPath, JsonPath};
@@ -45,24 +45,39 @@ impl CrdKinds {
     /// Compiles all schemas at once. Tests compare [`Self::with_lazy_schemas`] with it.
     #[cfg(test)]
     pub fn new(definition: &CustomResourceDefinition) -> Result<Self, CrdError> {
-        Self::build(definition, compiled_kind)
+        Self::build(definition, &|version, stored_as, converter| {
+            compiled_kind(definition, version, stored_as, converter)
+        })
     }
 
     /// Builds the kinds, keeping their schemas compressed until they are used. The rows hold none.
     pub(crate) fn with_lazy_schemas(definition: &CustomResourceDefinition) -> Result<Self, CrdError> {
-        Self::build(definition, lazy_schema_kind)
+        Self::build(definition, &|version, stored_as, converter| match schema_of(version) {
+            Some(schema) => lazy_schema_kind(definition, version, PackedSchema::new(schema), stored_as, converter),
+            None => compiled_kind(definition, version, stored_as, converter),
+        })
     }
 
-    fn build(definition: &CustomResourceDefinition, kind: MakeKind) -> Result<Self, CrdError> {
+    /// Like [`Self::with_lazy_schemas`], but takes the schemas from the CRD's `json`, without decoding or checking them.
+    pub(crate) fn with_unchecked_schemas(summary: &CustomResourceDefinition, json: &[u8]) -> Result<Self, CrdError> {
+        let schemas = super::summaries::schemas(json);
+        let by_name = BTreeMap::from_iter(summary.spec.versions.iter().map(|version| &version.name).zip(schemas));
+        Self::build(summary, &|version, stored_as, converter| match by_name.get(&version.name) {
+            Some(Some(json)) => lazy_schema_kind(summary, version, PackedSchema::from_json(json), stored_as, converter),
+            _ => compiled_kind(summary, version, stored_as, converter),
+        })
+    }
+
+    fn build(definition: &CustomResourceDefinition, kind: MakeKind<'_>) -> Result<Self, CrdError> {
         let versions = &definition.spec.versions;
         let storage = versions.iter().find(|version| version.storage).ok_or(CrdError::NoStorage)?;
         let converter = Converter::of(definition).map_err(CrdError::Conversion)?.map(Arc::new);
-        let stored = Arc::new(kind(definition, storage, None, converter.clone())?);
+        let stored = Arc::new(kind(storage, None, converter.clone())?);
         let made = |version: &CustomResourceDefinitionVersion| {
             if version.storage {
                 return Ok(stored.clone());
             }
-            kind(definition, version, Some(stored.clone()), converter.clone()).map(Arc::new)
+            kind(version, Some(stored.clone()), converter.clone()).map(Arc::new)
         };
         let served: Vec<_> = versions.iter().filter(|version| version.served).map(made).collect::<Result<_, _>>()?;
         let (mut unserved, mut version_errors) = (Vec::new(), Vec::new());
@@ -85,36 +100,33 @@ fn without_schema(version: &CustomResourceDefinitionVersion) -> CustomResourceDe
     CustomResourceDefinitionVersion { name: version.name.clone(), schema, ..Default::default() }
 }
 
-/// Makes one version. The third argument is the storage version, if that is another.
-type MakeKind = fn(
-    &CustomResourceDefinition,
-    &CustomResourceDefinitionVersion,
-    Option<Arc<Kind>>,
-    Option<Arc<Converter>>,
-) -> Result<Kind, CrdError>;
+/// Makes one version. The second argument is the storage version, if that is another.
+type MakeKind<'a> =
+    &'a dyn Fn(&CustomResourceDefinitionVersion, Option<Arc<Kind>>, Option<Arc<Converter>>) -> Result<Kind, CrdError>;
 
+fn schema_of(version: &CustomResourceDefinitionVersion) -> Option<&JSONSchemaProps> {
+    version.schema.as_ref()?.open_api_v3_schema.as_ref()
+}
+
+/// Checks the schema only if `version` has it too.
 fn lazy_schema_kind(
     definition: &CustomResourceDefinition,
     version: &CustomResourceDefinitionVersion,
+    packed: PackedSchema,
     stored_as: Option<Arc<Kind>>,
     converter: Option<Arc<Converter>>,
 ) -> Result<Kind, CrdError> {
     let spec = &definition.spec;
-    let Some(schema) = version.schema.as_ref().and_then(|schema| schema.open_api_v3_schema.as_ref()) else {
-        return compiled_kind(definition, version, stored_as, converter);
-    };
-    let (packed, preserves) = (PackedSchema::new(schema), spec.preserve_unknown_fields == Some(true));
-    let source = packed.clone();
+    let (source, preserves) = (packed.clone(), spec.preserve_unknown_fields == Some(true));
     let load = move || {
-        let mut schema = source.unpack();
+        let mut schema = source.unpack()?;
         if preserves {
             disable_pruning(&mut schema);
         }
-        schema
+        Ok(schema)
     };
-    let unpruned = preserves.then(&load);
     let gvk = Gvk::new(&spec.group, &version.name, &spec.names.kind);
-    let custom = Custom::new_lazy(gvk, unpruned.as_ref().unwrap_or(schema), load)
+    let custom = Custom::new_lazy(gvk, schema_of(version), load)
         .map_err(|error| CrdError::Schema { version: version.name.clone(), error })?;
     let row =
         row(definition, version, None).map_err(|error| CrdError::Path { version: version.name.clone(), error })?;
@@ -128,7 +140,7 @@ fn compiled_kind(
     converter: Option<Arc<Converter>>,
 ) -> Result<Kind, CrdError> {
     let spec = &definition.spec;
-    let schema = version.schema.as_ref().and_then(|schema| schema.open_api_v3_schema.as_ref());
+    let schema = schema_of(version);
     let mut unpruned = (spec.preserve_unknown_fields == Some(true)).then(|| schema.cloned().unwrap_or_default());
     unpruned.iter_mut().for_each(disable_pruning);
     let custom = Custom::new(Gvk::new(&spec.group, &version.name, &spec.names.kind), unpruned.as_ref().or(schema))
@@ -263,7 +275,7 @@ pub fn version_rank(version: &str) -> (u8, u64, u64) {
 #[cfg(test)]
 mod tests {
     use apiserver_model::catalog::Catalog;
-    use serde_json::json;
+    use serde_json::{Value, json};
 
     use super::*;
 
@@ -333,5 +345,23 @@ mod tests {
         definition.spec.versions = vec![version; 2];
         let found = selectable_fields(&definition).expect("valid paths");
         assert_eq!((found.len(), &*found[2].0), (50_000, "f2"));
+    }
+
+    #[test]
+    fn an_unchecked_schema_that_is_invalid_keeps_objects_readable_and_refuses_writes() {
+        for (pattern, expected) in [(json!("b"), "should match"), (json!("("), "is invalid"), (json!(1), "is invalid")]
+        {
+            let schema = json!({"type": "object", "properties": {"a": {"type": "string", "pattern": pattern}}});
+            let mut version = json!({"name": "v1", "served": true, "storage": true});
+            let crd = |version: &Value| json!({"spec": {"group": "a.io", "names": {"plural": "xs", "kind": "X"}, "versions": [version]}});
+            let summary = serde_json::from_value(crd(&version)).expect("a definition");
+            version["schema"] = json!({"openAPIV3Schema": schema});
+            let kinds =
+                CrdKinds::with_unchecked_schemas(&summary, crd(&version).to_string().as_bytes()).expect("served");
+            let object = json!({"apiVersion": "a.io/v1", "kind": "X", "a": "c"});
+            assert_eq!(kinds.stored.apply_current_schema(&object), None);
+            let errors = kinds.stored.custom.as_ref().expect("a schema").validate(&object, None).to_string();
+            assert!(errors.contains(expected), "{errors}");
+        }
     }
 }

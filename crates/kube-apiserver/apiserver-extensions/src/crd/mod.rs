@@ -204,8 +204,13 @@ impl Group {
             // Update the status here, so that the following CRDs see these names as taken.
             definition.status = planned.or(definition.status.take());
             let generation = (key(definition), definition.metadata.generation);
+            // Decoding the schemas would be most of the server's start, and these were checked before it stopped.
+            let is_checked = !api.has_loaded_crds() && names::is_condition_true(seen.as_ref(), names::ESTABLISHED);
             let mut whole = None;
             let violations = checked.remove(&generation).unwrap_or_else(|| {
+                if is_checked {
+                    return seen.as_ref().and_then(structural::reported).map(str::to_owned);
+                }
                 whole = decode(entry);
                 whole.as_ref().and_then(|whole| blocking::run_blocking(|| structural::violations(&whole.spec)))
             });
@@ -214,10 +219,15 @@ impl Group {
             }
             self.violations.insert(generation, violations);
             let established = names::is_condition_true(definition.status.as_ref(), names::ESTABLISHED);
-            if let Some(found) = established
-                .then(|| self.build_or_reuse_kinds(api, definition, || whole.or_else(|| decode(entry))))
-                .flatten()
-            {
+            let build = || {
+                if is_checked {
+                    return Some(CrdKinds::with_unchecked_schemas(definition, &entry.entry().body));
+                }
+                let whole =
+                    CustomResourceDefinition { status: definition.status.clone(), ..whole.or_else(|| decode(entry))? };
+                Some(CrdKinds::with_lazy_schemas(&whole))
+            };
+            if let Some(found) = established.then(|| self.build_or_reuse_kinds(api, definition, build)).flatten() {
                 defined.insert(fingerprint(definition), found);
             }
         }
@@ -236,7 +246,7 @@ impl Group {
         &self,
         api: &dyn CrdContext,
         definition: &CustomResourceDefinition,
-        whole: impl FnOnce() -> Option<CustomResourceDefinition>,
+        build: impl FnOnce() -> Option<Result<CrdKinds, kinds::CrdError>>,
     ) -> Option<Arc<CrdKinds>> {
         let (group, plural) = (&definition.spec.group, &definition.spec.names.plural);
         if api.builtin().table.rows().iter().any(|row| *row.group == **group && *row.plural == **plural) {
@@ -251,8 +261,7 @@ impl Group {
             return Some(known.clone());
         }
         let name = definition.metadata.name.as_deref().unwrap_or_default();
-        let whole = CustomResourceDefinition { status: definition.status.clone(), ..whole()? };
-        match blocking::run_blocking(|| CrdKinds::with_lazy_schemas(&whole)) {
+        match blocking::run_blocking(build)? {
             Ok(defined) => {
                 // Prepare OpenAPI now, since kubectl reads it before its first create. Skip this during startup.
                 if api.has_loaded_crds() {

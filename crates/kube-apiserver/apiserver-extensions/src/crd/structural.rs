@@ -26,13 +26,18 @@ pub fn violations(spec: &CustomResourceDefinitionSpec) -> Option<String> {
     (!errors.is_empty()).then(|| errors.to_string())
 }
 
+/// Returns the message of the condition, if the status has it.
+pub fn reported(status: &Status) -> Option<&str> {
+    let known = status.conditions.iter().flatten().find(|condition| condition.type_ == NON_STRUCTURAL);
+    known.map(|condition| condition.message.as_deref().unwrap_or_default())
+}
+
 /// Sets or removes the condition, and returns whether that changed the status.
 pub fn update(status: &mut Status, violations: Option<&str>, now: Timestamp) -> bool {
-    let conditions = status.conditions.get_or_insert_default();
-    let known = conditions.iter().find(|condition| condition.type_ == NON_STRUCTURAL);
-    if known.map(|condition| condition.message.as_deref().unwrap_or_default()) == violations {
+    if reported(status) == violations {
         return false;
     }
+    let conditions = status.conditions.get_or_insert_default();
     match violations {
         Some(message) => set_condition(conditions, NON_STRUCTURAL, ("True", "Violations", message.to_owned()), now),
         None => conditions.retain(|condition| condition.type_ != NON_STRUCTURAL),

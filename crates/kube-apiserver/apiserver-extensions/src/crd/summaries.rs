@@ -72,6 +72,23 @@ impl CrdSummaries {
     }
 }
 
+/// Returns the `openAPIV3Schema` of each version of a cached CRD.
+pub(super) fn schemas(crd: &[u8]) -> Vec<Option<&[u8]>> {
+    fn member<'a>(object: &'a [u8], wanted: &str) -> Option<&'a [u8]> {
+        let mut found = None;
+        let scanned = Skim::<skim::Error>::new(object).members(|json, name| {
+            json.skip().map(|value| found = found.or((name == wanted.as_bytes()).then_some(value)))
+        });
+        scanned.ok().and(found)
+    }
+    let (versions, mut schemas) = (member(crd, "spec").and_then(|spec| member(spec, "versions")), Vec::new());
+    let schema = |version| member(member(version, "schema")?, "openAPIV3Schema").filter(|json| json.starts_with(b"{"));
+    // A CRD that has a summary has a list here, or no versions.
+    let _ = Skim::<skim::Error>::new(versions.unwrap_or_default())
+        .items(|json| json.skip().map(|it| schemas.push(schema(it))));
+    schemas
+}
+
 fn summarize(entry: &Entry) -> Option<Box<CustomResourceDefinition>> {
     let mut json = Vec::new();
     let pruned = skim::prune(&mut Skim::new(&entry.body), SUMMARY, &mut json).map_err(|error| format!("{error:?}"));

@@ -14,10 +14,16 @@ use crate::store::{Error, Store, StoredValue};
 const CONCURRENT_RESOURCES: usize = 4;
 /// Each decoder holds one page.
 const MAX_DECODERS: usize = 8;
-const MIN_PAGE: u64 = 1000;
+/// The first page shows how large the objects are.
+const FIRST_PAGE: u64 = 32;
+const USUAL_PAGE: u64 = 1000;
+/// Pages of large objects, such as CRDs, are shorter, so that the store and the decoders work at the same time.
+const USUAL_PAGE_BYTES: u64 = 2 << 20;
 const MAX_PAGE: u64 = 10_000;
-/// etcd counts all remaining keys for every page, so a page is at least this fraction (1/N) of them.
-const PAGE_DIVISOR: u64 = 50;
+/// Later objects may be much larger than the first ones.
+const MIN_PAGES: u64 = 8;
+/// etcd counts all remaining keys for every page, so many objects get longer pages.
+const MAX_PAGES: u64 = 50;
 /// How many objects are decoded before the task yields to others.
 pub(super) const YIELD_INTERVAL: usize = 64;
 /// The pause between the pages of a low-priority load.
@@ -51,12 +57,13 @@ impl<'a> Loader<'a> {
     pub async fn read(&self, kind: &Arc<Kind>, mut revision: u64) -> Result<(ListedObjects, u64), Error> {
         let _permit = self.resources.acquire().await;
         let prefix = format!("{}/{}/", self.store.prefix(), kind.storage_path);
-        let (mut next, mut limit, mut decoding) = (Some(prefix.clone()), MIN_PAGE, JoinSet::new());
+        let (mut next, mut limit, mut decoding) = (Some(prefix.clone()), FIRST_PAGE, JoinSet::new());
         let mut total = 0;
         while let Some(start) = next {
             let page = self.store.page(&prefix, &start, revision, limit.cast_signed()).await?;
-            (revision, limit) = (page.revision, (page.count / PAGE_DIVISOR).clamp(MIN_PAGE, MAX_PAGE));
+            let bytes: usize = page.items.iter().map(|item| item.value.len()).sum();
             total = total.max(page.count as usize);
+            (revision, limit) = (page.revision, next_limit(total as u64, (bytes / page.items.len().max(1)) as u64));
             let Some(last) = page.items.last() else { break };
             next = page.more.then(|| format!("{}\0", last.key));
             let permit = self.decoders.clone().acquire_owned().await;
@@ -65,7 +72,7 @@ impl<'a> Loader<'a> {
                 let _permit = permit;
                 (position, contents.await)
             });
-            if let Some(other) = self.yields_to.filter(|_| page.more) {
+            if let Some(other) = self.yields_to.filter(|_| page.more && position > 0) {
                 let _ = tokio::time::timeout(LOW_PRIORITY_PAUSE, other.wait_loaded()).await;
             }
         }
@@ -77,6 +84,11 @@ impl<'a> Loader<'a> {
     }
 }
 
+fn next_limit(total: u64, object_bytes: u64) -> u64 {
+    let usual = USUAL_PAGE.min(USUAL_PAGE_BYTES / object_bytes.max(1)).min(total / MIN_PAGES);
+    usual.max(total / MAX_PAGES).clamp(FIRST_PAGE, MAX_PAGE)
+}
+
 async fn decode(kind: Arc<Kind>, prefix_length: usize, page: Vec<StoredValue>, total: usize) -> ListedObjects {
     let mut contents = ListedObjects::page_of(total);
     for (index, stored) in page.into_iter().enumerate() {
@@ -86,4 +98,16 @@ async fn decode(kind: Arc<Kind>, prefix_length: usize, page: Vec<StoredValue>, t
         contents.add(&kind, &stored.key[prefix_length..], &stored);
     }
     contents
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn pages_are_short_for_large_objects_and_long_for_many() {
+        for (total, object_bytes, limit) in
+            [(0, 0, 32), (9000, 500, 1000), (1000, 50_000, 41), (150_000, 5000, 3000), (1_000_000, 500, 10_000)]
+        {
+            assert_eq!(super::next_limit(total, object_bytes), limit, "{total} of {object_bytes}");
+        }
+    }
 }

@@ -326,9 +326,9 @@ fn deferred(value: Value) -> Result<(Custom, Arc<AtomicUsize>), BadSchema> {
     let (copy, count) = (given.clone(), loads.clone());
     let load = move || {
         count.fetch_add(1, Ordering::Relaxed);
-        copy.clone()
+        Ok(copy.clone())
     };
-    Ok((Custom::new_lazy(Gvk::new("stable.example.com", "v1", "CronTab"), &given, load)?, loads))
+    Ok((Custom::new_lazy(Gvk::new("stable.example.com", "v1", "CronTab"), Some(&given), load)?, loads))
 }
 
 #[test]
