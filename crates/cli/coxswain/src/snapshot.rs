@@ -82,18 +82,26 @@ pub fn load(cluster: &Cluster, name: &str) -> anyhow::Result<Record> {
     read_record(&find(cluster, name)?)
 }
 
-/// Writes a draft, and syncs it to disk. A draft that failed is deleted.
+/// Writes a draft. One that failed is deleted.
 fn write_draft(cluster: &Cluster, record: &Record, sources: &[PathBuf]) -> anyhow::Result<()> {
     let draft = path(cluster, DRAFT);
     files::private_dir(&cluster.dir.join(data_dir::SNAPSHOTS))?;
     clean_up(cluster)?;
     let write = || {
         files::write(&draft.join(RECORD_FILE), &serde_json::to_string_pretty(record)?, files::PRIVATE)?;
-        copy::copy(sources, &draft)?;
-        // Nodes have too many files to sync one by one. Syncing the filesystem also waits for other programs' writes.
-        if cluster.has_nodes() { Ok(nix::unistd::syncfs(fs::File::open(&draft)?)?) } else { copy::sync_tree(&draft) }
+        copy::copy(sources, &draft)
     };
     write().inspect_err(|_| drop(files::remove(&draft)))
+}
+
+/// Syncs the draft to disk, which must precede its rename.
+pub fn sync_draft(cluster: &Cluster) -> anyhow::Result<()> {
+    let draft = path(cluster, DRAFT);
+    // Nodes have too many files to sync one by one. Syncing the filesystem also waits for other programs' writes.
+    let sync = || {
+        if cluster.has_nodes() { Ok(nix::unistd::syncfs(fs::File::open(&draft)?)?) } else { copy::sync_tree(&draft) }
+    };
+    sync().inspect_err(|_| drop(files::remove(&draft)))
 }
 
 /// Renames durably.
@@ -120,10 +128,11 @@ fn remove_spare_segments(data: &Path) -> anyhow::Result<()> {
 pub fn save(cluster: &Cluster, name: &str, record: &Record) -> anyhow::Result<()> {
     data_paths(cluster).iter().try_for_each(|data| remove_spare_segments(data))?;
     write_draft(cluster, record, &data_paths(cluster))?;
+    sync_draft(cluster)?;
     rename(&path(cluster, DRAFT), &path(cluster, name))
 }
 
-/// Copies a snapshot for [`reset`]. The cluster is unchanged, and may be running.
+/// Copies a snapshot for [`sync_draft`] and [`reset`]. The cluster is unchanged, and may be running.
 pub fn prepare_reset(cluster: &Cluster, name: &str, record: &Record) -> anyhow::Result<()> {
     let dir = find(cluster, name)?;
     write_draft(cluster, record, &Vec::from_iter(data_paths(cluster).iter().map(|data| copy_in(&dir, data))))

@@ -4,7 +4,9 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use anyhow::{Context as _, ensure};
+use host_setup::daemon_flags::STORE_CLIENT_FILES;
 use host_setup::rest::{each, has_condition};
+use host_setup::store_client::{self, TlsFiles};
 use jiff::Timestamp;
 use serde_json::{Value, json};
 
@@ -13,7 +15,7 @@ use crate::cluster::Cluster;
 use crate::config::NodeSettings;
 use crate::snapshot::{self, ReadyPods, Record};
 use crate::steps::Steps;
-use crate::{down, host, names, preflight, unit, up, volumes};
+use crate::{down, host, names, preflight, unit, units, up, volumes};
 
 /// How long the pods that were Ready in a snapshot have to become Ready again.
 const POD_DEADLINE: Duration = Duration::from_secs(120);
@@ -89,7 +91,11 @@ fn save(selector: &Selector, name: &str, grace: down::Grace) -> anyhow::Result<V
 
     let (is_supervised, mut steps) = (is_supervised(&cluster), Steps::new(2 + usize::from(cluster.has_nodes())));
     let mut warnings = if cluster.has_nodes() { down::stop_all_pods(&mut steps, &cluster, grace)? } else { Vec::new() };
-    steps.step("stop the cluster", &cluster, &[], || down::stop(&cluster))?;
+    steps.step("stop the cluster", &cluster, &[], || {
+        // Without this the snapshot is only larger, and a reset slower.
+        let _ = discard_store_history(&cluster);
+        down::stop(&cluster)
+    })?;
     let saved = steps.step("save the snapshot", &cluster, &[], || snapshot::save(&cluster, name, &record));
     let started = up::start_again(&cluster, is_supervised);
     saved.and(started.with_context(|| format!("saved snapshot {name}, but the cluster did not start; run `{up}`")))?;
@@ -103,6 +109,12 @@ fn save(selector: &Selector, name: &str, grace: down::Grace) -> anyhow::Result<V
     Ok(warnings)
 }
 
+/// Every reset would copy and load the earlier revisions, which no client can read after a restart.
+fn discard_store_history(cluster: &Cluster) -> anyhow::Result<()> {
+    let [ca, cert, key] = STORE_CLIENT_FILES.map(|file| cluster.pki().join(file).display().to_string());
+    store_client::compact_and_defragment(&units::store_urls(cluster), TlsFiles::new(&ca, &cert, &key))
+}
+
 fn reset(selector: &Selector, name: &str) -> anyhow::Result<Vec<String>> {
     let (cluster, lock) = selector.lock()?;
     let record = snapshot::load(&cluster, name)?;
@@ -110,7 +122,12 @@ fn reset(selector: &Selector, name: &str) -> anyhow::Result<Vec<String>> {
 
     let (is_supervised, mut steps) = (is_supervised(&cluster), Steps::new(3));
     steps.step("copy the snapshot", &cluster, &[], || snapshot::prepare_reset(&cluster, name, &record))?;
-    steps.step("stop the cluster", &cluster, &[], || down::kill(&cluster))?;
+    steps.step("stop the cluster", &cluster, &[], || {
+        std::thread::scope(|scope| {
+            let syncing = scope.spawn(|| snapshot::sync_draft(&cluster));
+            down::kill(&cluster).and(syncing.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic)))
+        })
+    })?;
     let restored = steps.step("replace the cluster's data", &cluster, &[], || snapshot::reset(&cluster))?;
     std::thread::scope(|scope| {
         scope.spawn(|| up::warn_on_failure(snapshot::clean_up(&restored)));

@@ -111,6 +111,11 @@ fn ensure_all(cluster: &Cluster, units: &[Unit]) -> anyhow::Result<()> {
 fn start_control_plane(steps: &mut Steps, cluster: &Cluster) -> anyhow::Result<()> {
     let listening =
         |(unit, port): (&Unit, u16)| unit.wait(cluster, START_DEADLINE, || unit::listens(cluster, &unit.name, port));
+    let accepting = |(unit, port): (&Unit, u16)| {
+        // A refused connection costs much less than a search of the socket tables.
+        unit.wait(cluster, START_DEADLINE, || TcpStream::connect((cluster.address(), port)).is_ok())?;
+        listening((unit, port))
+    };
     let (ports, mut stores, apiserver) = (cluster.ports(), units::stores(cluster), units::apiserver(cluster));
     // The directory of a stopped cluster may be a restored copy, and clients may have seen later resource versions.
     if cluster.store != Store::Etcd && data_dir::has_store(cluster) && unit::running(cluster, &apiserver.name).is_none()
@@ -119,14 +124,12 @@ fn start_control_plane(steps: &mut Steps, cluster: &Cluster) -> anyhow::Result<(
     }
     steps.step("start the store", cluster, &names(&stores), || {
         ensure_all(cluster, &stores)?;
-        stores.iter().zip(ports.store.iter().map(|[client, ..]| *client)).try_for_each(listening)
+        stores.iter().zip(ports.store.iter().map(|[client, ..]| *client)).try_for_each(accepting)
     })?;
     steps.step("start kube-apiserver", cluster, std::slice::from_ref(&apiserver.name), || {
         security::write_policies(cluster)?;
         apiserver.ensure_running(cluster)?;
-        // A refused connection costs much less than a search of the socket tables.
-        apiserver.wait(cluster, START_DEADLINE, || TcpStream::connect((cluster.address(), ports.apiserver)).is_ok())?;
-        listening((&apiserver, ports.apiserver))?;
+        accepting((&apiserver, ports.apiserver))?;
         let api = cluster.api()?;
         apiserver.wait(cluster, START_DEADLINE, || api.get("/readyz").is_ok())
     })?;

@@ -113,7 +113,7 @@ fn store(cluster: &Cluster, member: usize, ports: &[[u16; 3]]) -> Unit {
         .flag("initial-cluster", initial.join(","))
 }
 
-fn store_urls(cluster: &Cluster) -> Vec<String> {
+pub(crate) fn store_urls(cluster: &Cluster) -> Vec<String> {
     cluster.ports().store.iter().map(|[client, ..]| format!("https://{}:{client}", cluster.address())).collect()
 }
 

@@ -5,7 +5,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use anyhow::{Context as _, bail};
-use etcd_client::{Certificate, Client, ConnectOptions, Identity, TlsOptions};
+use etcd_client::{Certificate, Client, CompactionOptions, ConnectOptions, Identity, ResponseHeader, TlsOptions};
 
 use crate::files::{self, PRIVATE};
 use crate::system::RUNTIME;
@@ -86,6 +86,14 @@ pub fn check_quorum(client: &mut Client) -> anyhow::Result<()> {
 /// Reads the value of a key, if it exists.
 pub fn value(client: &mut Client, key: &str) -> anyhow::Result<Option<Vec<u8>>> {
     Ok(blocking(client.get(key, None))?.kvs().first().map(|kv| kv.value().to_vec()))
+}
+
+/// Discards the earlier revisions of all keys, and releases their disk space on each member.
+pub fn compact_and_defragment(urls: &[String], with: TlsFiles<'_>) -> anyhow::Result<()> {
+    let mut client = first_with_quorum(urls, |url| connect(url, with))?;
+    let revision = blocking(client.get("health", None))?.header().map_or(0, ResponseHeader::revision);
+    blocking(client.compact(revision, Some(CompactionOptions::new().with_physical())))?;
+    urls.iter().try_for_each(|url| blocking(connect(url, with)?.defragment()).map(drop))
 }
 
 /// Writes a snapshot of the store to a private file.
