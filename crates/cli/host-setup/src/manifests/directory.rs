@@ -5,6 +5,7 @@ use std::os::unix::fs::MetadataExt as _;
 use std::path::Path;
 
 use anyhow::{Context as _, anyhow, ensure};
+use serde::de::IgnoredAny;
 use serde_json::Value;
 
 const MAX_FILE_BYTES: u64 = 64 << 20;
@@ -41,9 +42,21 @@ pub fn read(path: &Path) -> anyhow::Result<Manifest> {
     parse(&daemon::text::read(path)?)
 }
 
+/// Splits JSON objects that follow each other, as jq writes them. Returns each with the number of lines above it.
+fn json_documents(text: &str) -> Option<Vec<(usize, String)>> {
+    let (mut stream, mut documents) = (serde_json::Deserializer::from_str(text).into_iter::<IgnoredAny>(), Vec::new());
+    let (mut start, mut above) = (0, 0);
+    while let Some(parsed) = stream.next() {
+        let document = &text[start..parsed.ok().map(|_| stream.byte_offset())?];
+        documents.push((above, document.to_owned()));
+        (start, above) = (start + document.len(), above + document.matches('\n').count());
+    }
+    Some(documents)
+}
+
 fn parse(text: &str) -> anyhow::Result<Manifest> {
     let mut objects = Vec::new();
-    for (above, document) in daemon::config::documents(text) {
+    for (above, document) in json_documents(text).unwrap_or_else(|| daemon::config::documents(text)) {
         let blank = document.lines().take_while(|line| line.trim().is_empty() || line.starts_with('#')).count();
         let line = above + blank + 1;
         // After an error, parse again with leading blank lines, so that the message has the line in the file.
@@ -144,5 +157,15 @@ mod tests {
             let error = parse(&text).expect_err(&text).to_string();
             assert!(error.contains(expected), "{error}");
         }
+    }
+
+    #[test]
+    fn json_objects_need_no_separator() -> anyhow::Result<()> {
+        let object = |name| format!(r#"{{"apiVersion": "v1", "kind": "Secret", "metadata": {{"name": "{name}"}}}}"#);
+        let manifest = parse(&format!("{}\n\n{}{}\n", object("a"), object("b"), object("c")))?;
+        let names = Vec::from_iter(manifest.objects.iter().map(|(line, object)| (*line, api::meta::name(object))));
+        assert_eq!(names, [(1, "a"), (3, "b"), (3, "c")]);
+        assert!(parse(&format!("{}\n{{\"kind\"", object("a"))).is_err());
+        Ok(())
     }
 }

@@ -1,5 +1,6 @@
 //! Reads and writes the configuration files that `--config` accepts.
 
+use std::collections::BTreeSet;
 use std::path::Path;
 
 use anyhow::{Context, bail, ensure};
@@ -38,12 +39,14 @@ impl Host {
     pub fn load_config_text(&mut self, text: &str, purpose: ConfigCommand) -> anyhow::Result<RunOptions> {
         let (mut run, mut joining, mut resetting) = (RunOptions::default(), None, Default::default());
         let (mut upgrading, mut configures_podnet, mut kubernetes_version) = (Default::default(), false, None);
-        let mut has_cluster = false;
+        let mut kinds = BTreeSet::new();
         for document in migrate(text)? {
             let any = parse_untyped(&document)?;
             let kind = any["kind"].as_str().unwrap_or_default();
-            let is_repeated = kind == "ClusterConfiguration" && std::mem::replace(&mut has_cluster, true);
-            ensure!(!is_repeated, "there are two documents of kind {kind}: merge them");
+            ensure!(
+                any.is_null() || kinds.insert(kind.to_owned()),
+                "there are two documents of kind {kind}: merge them"
+            );
             if any["apiVersion"] == API_VERSION {
                 check_flag_names(&any)?;
             }
@@ -271,6 +274,7 @@ mod tests {
         let head = format!("apiVersion: {API_VERSION}\nkind: ClusterConfiguration\n");
         for (text, expected) in [
             (format!("{head}---\n{head}"), "two documents"),
+            (format!("{head}---\n{head}").replace("Cluster", "Join"), "two documents of kind JoinConfiguration"),
             (format!("{head}apiServer: {{extraArgs: {{v: '2'}}}}"), "extraArgs must be a list"),
             (format!("{head}apiServer: {{extraArgs: [--v=2]}}"), "extraArgs must be a list"),
             (format!("{head}apiServer:\n  certSANs:\n  - *.example.com"), "quote"),
