@@ -11,7 +11,7 @@ common_packages=(base-files ca-certificates gcc-12-base libc6 libgcc-s1 netbase 
 declare -A base_packages=(
     [minimal]=''
     [proxy]='iptables nftables'
-    [cluster]='bash conntrack containerd containernetworking-plugins coreutils dash e2fsprogs grep iproute2 iptables kmod libc-bin
+    [cluster]='bash conntrack containerd containernetworking-plugins coreutils crun dash e2fsprogs grep iproute2 iptables kmod libc-bin
         mount nftables rsync runc sed util-linux'
 )
 

@@ -48,4 +48,4 @@ Path("questions").write_text("".join(f"{name}.default.svc.cluster.local A\n" for
 Path("Corefile").write_text(COREFILE)
 with services.cluster(args):
     ours = partial(run, args.bin / "kube-dns", f"--kubeconfig={services.KUBECONFIG}", "--bind-address=127.0.0.1:53")
-    measure.compare("dns", args.rounds, {"ours": ours, "CoreDNS": partial(run, args.peer / "coredns")})
+    measure.compare("dns", args, {"ours": ours, "CoreDNS": partial(run, args.peer / "coredns")})

@@ -25,6 +25,7 @@ def parser(description: str | None) -> argparse.ArgumentParser:
     parser.add_argument("--bin", type=Path, required=True, help=argparse.SUPPRESS)
     parser.add_argument("--peer", type=Path, required=True, metavar="DIR", help="the directory of upstream's programs")
     parser.add_argument("--rounds", type=int, default=3, metavar="N", help="default: 3")
+    parser.add_argument("--only", choices=["ours"], help="leave out the other sides")
     parser.add_argument("--seconds", type=int, default=30, metavar="S", help="the length of timed rows (default: 30)")
     return parser
 
@@ -99,15 +100,16 @@ def wait_until(is_done: Callable[[], bool]) -> None:
         time.sleep(0.2)
 
 
-def compare(title: str, rounds: int, sides: dict[str, Callable[[], Rows]]) -> None:
+def compare(title: str, args: argparse.Namespace, sides: dict[str, Callable[[], Rows]]) -> None:
     """Runs the sides in alternation, and prints the medians. Lower is better, and a lead is over the last side."""
+    sides = {name: run for name, run in sides.items() if args.only in (None, name)}
     samples: dict[str, list[Rows]] = {name: [] for name in sides}
-    for number in range(rounds):
+    for number in range(args.rounds):
         for name in list(sides)[:: -1 if number % 2 else 1]:
             samples[name].append(sides[name]())
     for row in next(iter(samples.values()))[0]:
         medians = {name: statistics.median(rows[row] for rows in samples[name]) for name in sides}
         *_, peer = medians.values()
-        lead = round(peer / medians["ours"], 1) if medians["ours"] else None
+        lead = round(peer / medians["ours"], 1) if medians["ours"] and len(sides) > 1 else None
         figures = {name: round(value, 2) for name, value in medians.items()}
         print(json.dumps({"load": title, "row": row, **figures, "lead": lead}), flush=True)

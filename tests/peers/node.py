@@ -36,4 +36,4 @@ sides = {
     "ours with runc": side(run, args.bin, has_crun=False),
     "upstream with runc": side(run, local_node.upstream_programs(args), has_crun=False),
 }
-measure.compare("node", args.rounds, sides)
+measure.compare("node", args, sides)

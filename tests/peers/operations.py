@@ -80,4 +80,4 @@ sides = {
     "ours": side(run, args.bin, has_crun=False),
     "upstream": side(run, local_node.upstream_programs(args), has_crun=False),
 }
-measure.compare("seconds", args.rounds, sides)
+measure.compare("seconds", args, sides)

@@ -52,4 +52,4 @@ args = parser.parse_args()
 with services.cluster(args):
     for mode in args.modes.split(","):
         programs = {"ours": args.bin / "kube-proxy", "upstream": args.peer / "kube-proxy"}
-        measure.compare(mode, args.rounds, {side: partial(run, path, mode) for side, path in programs.items()})
+        measure.compare(mode, args, {side: partial(run, path, mode) for side, path in programs.items()})

@@ -152,3 +152,20 @@ fn load_balancer_ips_count_against_the_port_limit() {
     let service = with_ingress(service("ns", "svc", "172.30.0.41", json!({})), "1.2.3.4");
     assert_eq!(proxyrules::bounds::service_port_limit(&service), 50_000);
 }
+
+#[test]
+fn the_counts_for_metrics_follow_every_change() {
+    let mut model = model(config(), &[service("ns", "svc", "172.30.0.41", json!({}))], &[]);
+    model.full_sync(&ObservedChains::default());
+    for endpoints in [3, 1, 0] {
+        model.apply_slice(&local_slice(endpoints));
+        model.sync();
+        assert_eq!((model.stats().service_ports, model.stats().endpoints), (1, endpoints.into()));
+        let rules = model.rules().expect("the iptables mode");
+        let counted: usize = proxyrules::Table::ALL.map(|table| rules.rule_count(table)).iter().sum();
+        assert_eq!(counted, rules.to_text().matches("\n-A ").count());
+    }
+    model.delete_service(&ServiceKey::new("ns", "svc"));
+    model.sync();
+    assert_eq!(model.stats(), proxyrules::Stats::default());
+}
