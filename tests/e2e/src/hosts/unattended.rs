@@ -176,7 +176,8 @@ pub fn unattended_orders_carry_files_and_restart_only_affected_daemons(h: &Hosts
     h.sh(CP, "cp /root/new.yaml /var/lib/kubeadm/fleet.key /mnt/shared")?;
     let apply = format!("{APPLY} --key /mnt/shared/fleet.key");
     write("cp-3", "Wrong")?;
-    contains(&h.refused("cp-3", &format!("cp /mnt/shared/new.yaml /root; {apply}"))?, &["kube-apiserver: ", POLICY])?;
+    h.sh("cp-3", "cp /mnt/shared/new.yaml /root")?;
+    contains(&h.refused("cp-3", &apply)?, &["kube-apiserver: ", POLICY])?;
 
     // cp-1 goes first, lacks a file that is not copied, and must get its own policy back.
     write("cp-3", "Request")?;
