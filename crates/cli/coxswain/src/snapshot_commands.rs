@@ -125,7 +125,9 @@ fn reset(selector: &Selector, name: &str) -> anyhow::Result<Vec<String>> {
     steps.step("stop the cluster", &cluster, &[], || {
         std::thread::scope(|scope| {
             let syncing = scope.spawn(|| snapshot::sync_draft(&cluster));
-            down::kill(&cluster).and(syncing.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic)))
+            down::kill(&cluster)?;
+            let synced = syncing.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic));
+            synced.with_context(|| format!("the cluster was not reset; start it with `{}`", cluster.command_hint("up")))
         })
     })?;
     let restored = steps.step("replace the cluster's data", &cluster, &[], || snapshot::reset(&cluster))?;

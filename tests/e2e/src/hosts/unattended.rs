@@ -181,7 +181,7 @@ pub fn unattended_orders_carry_files_and_restart_only_affected_daemons(h: &Hosts
 
     // cp-1 goes first, lacks a file that is not copied, and must get its own policy back.
     write("cp-3", "Request")?;
-    let add_flag = "sed -i 's|extraArgs: .|&{name: token-auth-file, value: /usr/tokens}, |' /root/new.yaml";
+    let add_flag = "sed -i '/^apiServer/s|extraArgs: .|&{name: token-auth-file, value: /usr/tokens}, |' /root/new.yaml";
     let output = h.sh("cp-3", &format!("touch /usr/tokens; {add_flag}; {apply} 2>&1"))?;
     contains(&output, &["/usr/tokens is not copied"])?;
     contains(&shows(h, "is complete|has stopped")?, &["because cp-1 failed", "rolled back"])?;

@@ -206,7 +206,7 @@ fn row(
         conversion: None,
         custom: Some(Arc::new(Said {
             list_kind,
-            schema: schema.and_then(|schema| serde_json::to_value(schema).ok()),
+            schema: schema.map(|schema| PackedSchema::new(schema).value()),
             scale,
             selectable: version.selectable_fields.iter().flatten().map(field_name).collect(),
         })),

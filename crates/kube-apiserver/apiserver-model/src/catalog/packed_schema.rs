@@ -29,7 +29,8 @@ impl PackedSchema {
         self.decode()
     }
 
-    pub(super) fn value(&self) -> Value {
+    /// Returns the schema as OpenAPI documents have it.
+    pub fn value(&self) -> Value {
         let mut value = self.decode().expect(DECODE_EXPECTATION);
         // The typed form has 1.0 where the stored one has 1.
         api::meta::normalize_whole_floats(&mut value);

@@ -372,6 +372,8 @@ async fn one_priority_class_is_the_default() {
     let c = h.admin();
     let class = |name: &str| json!({"metadata": {"name": name}, "value": 7, "globalDefault": true});
     assert_eq!(c.post(CLASSES, &class("first")).await.0, 201);
+    // Admission reads the cache, which a list brings up to date.
+    assert_eq!(c.get(CLASSES).await.0, 200);
     let (code, refused) = c.post(CLASSES, &class("second")).await;
     assert!(code == 403 && refused["message"].as_str().is_some_and(|m| m.contains("first is already")), "{refused}");
 }

@@ -120,7 +120,7 @@ async fn environment(deps: &dyn ContainerDeps, request: &ContainerRequest<'_>) -
             let api_server = informer.get(&client::informer::Key::new("default", "kubernetes"));
             let linked = if links { informer.list_in(spec::namespace(request.pod)) } else { Vec::new() };
             services::variables(
-                api_server.iter().chain(&linked).map(AsRef::as_ref),
+                linked.iter().chain(&api_server).map(AsRef::as_ref),
                 spec::namespace(request.pod),
                 links,
             )

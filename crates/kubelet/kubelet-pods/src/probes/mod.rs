@@ -129,12 +129,15 @@ impl ProbeTask {
             // This cannot fail, because `self` has a sender.
             changes.changed().await.unwrap_or_default();
         }
-        let mut due = Instant::now();
+        let (mut due, mut took) = (Instant::now(), Duration::ZERO);
         while !state.is_finished(self.is_started()) {
             let pause = pauses.as_mut().and_then(Iterator::next);
-            let outcome = match pause.map(|pause| Instant::now() + pause).filter(|extra| *extra < due) {
-                Some(extra) => {
-                    tokio::time::sleep_until(extra).await;
+            // An extra probe that takes as long as the last probe must not delay the regular one.
+            let extra = pause.map(|pause| Instant::now() + pause).filter(|extra| *extra + took < due);
+            tokio::time::sleep_until(extra.unwrap_or(due)).await;
+            let began = Instant::now();
+            let outcome = match extra {
+                Some(_) => {
                     let outcome = self.extra_probe(&mut state, timing).await;
                     // Successes that count toward a threshold are a period apart.
                     if outcome == Some(Outcome::Success) && timing.success_threshold > 1 {
@@ -143,12 +146,12 @@ impl ProbeTask {
                     outcome
                 }
                 None => {
-                    tokio::time::sleep_until(due).await;
                     let outcome = self.regular_probe(&mut state, timing).await;
                     due = Instant::now().max(due + timing.period);
                     outcome
                 }
             };
+            took = began.elapsed();
             pauses.take_if(|_| outcome == Some(Outcome::Success));
         }
     }
