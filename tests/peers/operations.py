@@ -1,4 +1,4 @@
-"""Times kubectl's commands that reach the kubelet, beside upstream's kubelet. Both sides have our control plane and runc."""
+"""Times the kubectl commands that reach the kubelet, beside upstream's. Both sides have our control plane and runc."""
 
 import socket
 import subprocess
