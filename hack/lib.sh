@@ -208,7 +208,7 @@ compile() {
     esac
     need_build
     local profile="${PROFILE:-release}" selection=(--workspace "${apart[@]}")
-    [ "$profile" != release ] || selection+=(--exclude store --exclude kubelet)
+    [ "$profile" != release ] || selection+=(--exclude store)
     [[ $profile != local && $profile != dev ]] || local -x EXTRA_CFLAGS="$quick_cflags"
     # Naming a test turns on the features of the dev-dependencies, as in hack/test.
     [ "$profile" != dev ] || selection=("${tested[@]}" --test e2e)
