@@ -24,7 +24,7 @@ use crate::forward::{Error, Forwarder};
 use crate::index::Index;
 use crate::metrics::{Metrics, ResponseSource};
 use crate::records::{NameRecords, TTL};
-use crate::zone::{Answer, answer};
+use crate::zone::{Answer, Zone};
 
 /// The longest CNAME chain that is followed.
 const MAX_ALIASES: usize = 8;
@@ -40,6 +40,7 @@ const HEADER_BYTES: usize = 18;
 /// Answers queries from the index or through the forwarder. Clones share their state.
 #[derive(Clone)]
 pub struct Handler {
+    pub zone: Arc<Zone>,
     pub index: Arc<RwLock<Index>>,
     pub forwarder: Arc<Forwarder>,
     pub clients: Arc<AllowedClients>,
@@ -58,8 +59,7 @@ struct Reply {
 
 #[derive(Debug)]
 enum Body {
-    Entry(Arc<NameRecords>),
-    Records(Vec<Record>),
+    Records(NameRecords),
     /// A negative response, with the SOA that says how long it may be cached.
     Absent(Box<Record>),
     Forwarded(Box<Message>),
@@ -89,17 +89,17 @@ impl Handler {
         let header = Header::from_bytes(&question).ok().filter(|it| it.metadata.message_type == MessageType::Query)?;
         let request_bytes = question.len();
         let Ok(request) = Request::from_bytes(question, from, protocol) else { return formerr_response(&header) };
-        let (reply, record_type) = self.build_reply(&request).await;
+        let reply = self.build_reply(&request).await;
         let (sender, mut sent) = BufDnsStreamHandle::new(from);
-        self.write_response(&request, &reply, record_type, ResponseHandle::new(from, sender, protocol)).await;
+        self.write_response(&request, &reply, ResponseHandle::new(from, sender, protocol)).await;
         self.metrics.record_response(reply.code, reply.source, started.elapsed());
         let response = sent.next().await?.into_parts().0;
         self.metrics.record_sizes(protocol == Protocol::Tcp, request_bytes, response.len(), dnssec_flags(&request).ok);
         Some(response)
     }
 
-    async fn build_reply(&self, request: &Request) -> (Reply, RecordType) {
-        let refused = |code| (Reply::error(code, ResponseSource::Server), RecordType::ANY);
+    async fn build_reply(&self, request: &Request) -> Reply {
+        let refused = |code| Reply::error(code, ResponseSource::Server);
         if request.metadata.op_code != OpCode::Query {
             return refused(ResponseCode::NotImp);
         }
@@ -116,9 +116,9 @@ impl Handler {
         let reply = self.resolve(info.query.name(), record_type, dnssec_flags(request)).await;
         if reply.code == ResponseCode::NXDomain && self.autopath.is_some() {
             let walk = Box::pin(self.follow_search_path(info.src.ip(), info.query.name(), record_type));
-            return (tokio::time::timeout(AUTOPATH_TIMEOUT, walk).await.ok().flatten().unwrap_or(reply), record_type);
+            return tokio::time::timeout(AUTOPATH_TIMEOUT, walk).await.ok().flatten().unwrap_or(reply);
         }
-        (reply, record_type)
+        reply
     }
 
     /// Follows the rest of the client's search path, and returns a CNAME to the first name that exists, followed by its
@@ -127,7 +127,7 @@ impl Handler {
     /// If that name has no records of the type, the CNAME is omitted, because some resolvers continue searching after
     /// an empty response, but none after a CNAME.
     async fn follow_search_path(&self, client: IpAddr, queried: &Name, record_type: RecordType) -> Option<Reply> {
-        let exists = |name: &Name| self.look_up(&LowerName::new(name), record_type).0 != Answer::NxDomain;
+        let exists = |name: &Name| self.look_up(&LowerName::new(name), record_type) != Answer::NxDomain;
         for name in self.autopath.as_ref()?.remaining_names(client, queried, exists) {
             let reply = self.resolve(&LowerName::new(&name), record_type, DnssecFlags::default()).await;
             match reply.code {
@@ -135,35 +135,33 @@ impl Handler {
                 ResponseCode::NoError => self.metrics.count_autopath(),
                 _ => return None,
             }
-            let found = self.response_sections(&reply, record_type).answers;
+            let found = ResponseSections::of(&reply).answers;
             if found.is_empty() {
-                return Some(Reply::from_cluster(reply.code, Body::Absent(Box::new(self.index.read().soa().clone()))));
+                return Some(Reply::from_cluster(reply.code, Body::Absent(Box::new(self.zone.soa()))));
             }
             let alias = Record::from_rdata(queried.clone(), TTL, RData::CNAME(CNAME(name)));
-            let records = std::iter::once(alias).chain(found.into_iter().cloned()).collect();
-            return Some(Reply::from_cluster(reply.code, Body::Records(records)));
+            let records = Vec::from_iter(std::iter::once(alias).chain(found.into_iter().cloned()));
+            return Some(Reply::from_cluster(reply.code, Body::Records(records.into())));
         }
         None
     }
 
     async fn resolve(&self, name: &LowerName, record_type: RecordType, dnssec: DnssecFlags) -> Reply {
-        let (found, soa) = self.look_up(name, record_type);
-        match found {
-            Answer::Entry(entry) => Reply::from_cluster(ResponseCode::NoError, Body::Entry(entry)),
+        let absent = |code| Reply::from_cluster(code, Body::Absent(Box::new(self.zone.soa())));
+        match self.look_up(name, record_type) {
             Answer::Records(records) => Reply::from_cluster(ResponseCode::NoError, Body::Records(records)),
             Answer::External => self.forward(name, record_type, dnssec).await,
             Answer::Alias(alias) => self.follow_cname(*alias, record_type).await,
             _ if !self.synced.load(Ordering::Relaxed) => {
                 Reply::error(ResponseCode::ServFail, ResponseSource::Kubernetes)
             }
-            Answer::NoData => Reply::from_cluster(ResponseCode::NoError, Body::Absent(soa)),
-            Answer::NxDomain => Reply::from_cluster(ResponseCode::NXDomain, Body::Absent(soa)),
+            Answer::NoData => absent(ResponseCode::NoError),
+            Answer::NxDomain => absent(ResponseCode::NXDomain),
         }
     }
 
-    fn look_up(&self, name: &LowerName, record_type: RecordType) -> (Answer, Box<Record>) {
-        let index = self.index.read();
-        (answer(&index, name, record_type), Box::new(index.soa().clone()))
+    fn look_up(&self, name: &LowerName, record_type: RecordType) -> Answer {
+        self.zone.answer(&self.index.read(), name, record_type)
     }
 
     /// Follows a CNAME. It is returned even if its target cannot be resolved, because the client may be able to.
@@ -171,11 +169,8 @@ impl Handler {
         let mut records = vec![alias];
         let mut next = Some(target);
         while let Some(target) = next.take().filter(|_| records.len() <= MAX_ALIASES) {
-            match self.look_up(&LowerName::new(&target), record_type).0 {
-                Answer::Entry(entry) => {
-                    records.extend(entry.records.iter().filter(|r| has_type(r, record_type)).cloned());
-                }
-                Answer::Records(more) => records.extend(more),
+            match self.look_up(&LowerName::new(&target), record_type) {
+                Answer::Records(more) => records.extend(more.records),
                 Answer::Alias(alias) => {
                     let (record, target) = *alias;
                     // Stop at a CNAME loop.
@@ -191,7 +186,7 @@ impl Handler {
                 Answer::NoData | Answer::NxDomain => {}
             }
         }
-        Reply::from_cluster(ResponseCode::NoError, Body::Records(records))
+        Reply::from_cluster(ResponseCode::NoError, Body::Records(records.into()))
     }
 
     async fn forward(&self, name: &LowerName, record_type: RecordType, dnssec: DnssecFlags) -> Reply {
@@ -206,7 +201,7 @@ impl Handler {
         }
     }
 
-    async fn write_response(&self, request: &Request, reply: &Reply, record_type: RecordType, mut to: ResponseHandle) {
+    async fn write_response(&self, request: &Request, reply: &Reply, mut to: ResponseHandle) {
         let mut metadata = Metadata::response_from_request(&request.metadata);
         metadata.response_code = reply.code;
         metadata.authoritative = reply.source == ResponseSource::Kubernetes && reply.code != ResponseCode::ServFail;
@@ -218,7 +213,7 @@ impl Handler {
         if let Some(edns) = &edns {
             builder.edns(edns);
         }
-        let mut sections = self.response_sections(reply, record_type);
+        let mut sections = ResponseSections::of(reply);
         // Most responses are a single cluster record, which is not worth encoding twice to check its size.
         let is_small = reply.source == ResponseSource::Kubernetes && sections.is_one_address_or_empty();
         if let Ok(info) = request.request_info()
@@ -235,17 +230,23 @@ impl Handler {
             tracing::debug!(%error, client = %request.src(), "failed to send DNS response");
         }
     }
+}
 
-    fn response_sections<'a>(&self, reply: &'a Reply, record_type: RecordType) -> ResponseSections<'a> {
-        let mut sections = ResponseSections::default();
+#[derive(Default)]
+struct ResponseSections<'a> {
+    answers: Vec<&'a Record>,
+    authorities: Vec<&'a Record>,
+    additionals: Vec<&'a Record>,
+}
+
+impl<'a> ResponseSections<'a> {
+    fn of(reply: &'a Reply) -> Self {
+        let mut sections = Self::default();
         match &reply.body {
-            Body::Entry(entry) => {
-                sections.answers.extend(entry.records.iter().filter(|record| has_type(record, record_type)));
-                if record_type == RecordType::SRV {
-                    sections.additionals.extend(&entry.glue);
-                }
+            Body::Records(found) => {
+                sections.answers.extend(&found.records);
+                sections.additionals.extend(&found.glue);
             }
-            Body::Records(records) => sections.answers.extend(records),
             Body::Absent(soa) => sections.authorities.push(soa),
             Body::Forwarded(message) => {
                 sections.answers.extend(&message.answers);
@@ -262,16 +263,7 @@ impl Handler {
         }
         sections
     }
-}
 
-#[derive(Default)]
-struct ResponseSections<'a> {
-    answers: Vec<&'a Record>,
-    authorities: Vec<&'a Record>,
-    additionals: Vec<&'a Record>,
-}
-
-impl ResponseSections<'_> {
     fn is_one_address_or_empty(&self) -> bool {
         match self.answers[..] {
             [] => true,
@@ -309,10 +301,6 @@ fn dnssec_flags(request: &Request) -> DnssecFlags {
     DnssecFlags { ok, checking_disabled: request.metadata.checking_disabled }
 }
 
-fn has_type(record: &Record, record_type: RecordType) -> bool {
-    record_type == RecordType::ANY || record.record_type() == record_type
-}
-
 /// Returns the FORMERR response to a query that has a header but cannot be parsed.
 fn formerr_response(header: &Header) -> Option<Vec<u8>> {
     Message::error_msg(header.metadata.id, header.metadata.op_code, ResponseCode::FormErr).to_vec().ok()
@@ -327,11 +315,11 @@ mod tests {
         let zone = Name::from_ascii("cluster.local.").expect("a name");
         let mut question = Message::new(7, MessageType::Query, OpCode::Query);
         question.add_query(hickory_proto::op::Query::query(zone.clone(), RecordType::SOA));
-        let (index, forwarder) =
-            (Arc::new(RwLock::new(Index::new(zone))), Arc::new(Forwarder::new(Vec::new(), Vec::new())));
+        let forwarder = Arc::new(Forwarder::new(Vec::new(), Vec::new()));
         let metrics = Metrics::register(&mut Default::default(), &forwarder.hits, &forwarder.misses);
         let handler = Handler {
-            index,
+            zone: Arc::new(Zone::new(&zone)),
+            index: Arc::default(),
             forwarder,
             clients: Arc::new(AllowedClients::new(&[])),
             synced: Arc::default(),

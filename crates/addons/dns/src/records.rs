@@ -1,4 +1,4 @@
-//! The DNS records of one Service, according to the Kubernetes DNS specification 1.1.0.
+//! The DNS records of one Service, according to the Kubernetes DNS specification 1.1.0. They are made for each query.
 //!
 //! For a Service `web` in `shop` with a port `http`:
 //! - with a cluster IP: A `web.shop.svc`, SRV `_http._tcp.web.shop.svc` to it, PTR of the cluster IP;
@@ -6,19 +6,22 @@
 //! - either: A and PTR of each endpoint's own name, `<hostname>.web.shop.svc` or `10-244-0-5.web.shop.svc`;
 //! - ExternalName: CNAME `web.shop.svc`.
 
-use std::collections::{BTreeMap, BTreeSet, HashMap};
-use std::net::IpAddr;
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
 use hickory_proto::rr::rdata::{A, AAAA, CNAME, SRV};
-use hickory_proto::rr::{LowerName, Name, RData, Record, RecordType};
-use k8s_openapi::api::core::v1::{Service, ServiceSpec};
-use k8s_openapi::api::discovery::v1::{Endpoint, EndpointSlice};
+use hickory_proto::rr::{Name, RData, Record, RecordType};
+
+use crate::service::{Endpoint, Port, Service, Spec};
 
 /// The TTL of cluster records, in seconds.
 pub(crate) const TTL: u32 = 5;
 /// The total weight that is divided among the SRV records of one name. Each gets at least 1.
 const SRV_WEIGHT: usize = 100;
+/// The most address and port pairs that get SRV records for one name. It is more than fit in a response.
+const MAX_SRV_TARGETS: usize = 5000;
 
+/// The records of one name that answer a query. There are none if the name has only other types.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub struct NameRecords {
     pub records: Vec<Record>,
@@ -26,74 +29,138 @@ pub struct NameRecords {
     pub glue: Vec<Record>,
 }
 
-impl NameRecords {
-    pub fn has(&self, record_type: RecordType) -> bool {
-        self.records.iter().any(|record| record_type == RecordType::ANY || record.record_type() == record_type)
+impl From<Vec<Record>> for NameRecords {
+    fn from(records: Vec<Record>) -> Self {
+        Self { records, glue: Vec::new() }
     }
 }
 
-/// The targets of SRV records, by the record's name and then by the target's name.
-type SrvTargets = HashMap<Name, BTreeMap<Name, SrvTarget>>;
-
-#[derive(Default)]
-struct SrvTarget {
-    ports: BTreeSet<u16>,
-    ips: BTreeSet<IpAddr>,
+/// A name and the type of the records that are wanted for it.
+#[derive(Clone, Copy)]
+pub(crate) struct Query<'a> {
+    pub name: &'a Name,
+    pub record_type: RecordType,
 }
 
-impl SrvTarget {
-    fn add(&mut self, port: u16, ips: &[IpAddr]) {
-        self.ports.insert(port);
-        self.ips.extend(ips);
+impl Query<'_> {
+    /// Returns a record for each value of the wanted type.
+    pub fn matching(self, values: impl IntoIterator<Item = RData>) -> Vec<Record> {
+        let wanted = values.into_iter().filter(|data| self.wants(data.record_type()));
+        wanted.map(|data| Record::from_rdata(self.name.clone(), TTL, data)).collect()
+    }
+
+    pub fn wants(self, record_type: RecordType) -> bool {
+        self.record_type == RecordType::ANY || self.record_type == record_type
     }
 }
 
-/// All names of a Service.
-#[derive(Debug, Default, PartialEq)]
-pub struct ServiceRecords {
-    pub forward: HashMap<LowerName, NameRecords>,
-    pub reverse: Vec<(IpAddr, Name)>,
+/// An address that a Service's names can lead to. `endpoint` is `None` for a cluster IP.
+#[derive(Clone, Copy)]
+struct Target<'a> {
+    ip: IpAddr,
+    endpoint: Option<&'a Endpoint>,
+    ports: &'a [Port],
 }
 
-/// An endpoint's address and host label, with the ports it offers.
-type Endpoints = BTreeMap<(IpAddr, String), BTreeSet<(String, String, u16)>>;
+/// Answers a query whose name has these `labels` before the Service's. Returns `None` if the name does not exist.
+pub(crate) fn look_up(service: &Service, labels: &[&str], query: Query<'_>) -> Option<NameRecords> {
+    let spec = service.spec.as_ref()?;
+    let is_headless = *spec == Spec::Headless;
+    let cluster_ports = if let Spec::ClusterIp { ports, .. } = spec { &**ports } else { &[] };
+    let endpoints = || {
+        service.endpoints().map(|(endpoint, ports)| Target {
+            ip: endpoint.ip,
+            endpoint: Some(endpoint),
+            ports: if is_headless { ports } else { &[] },
+        })
+    };
+    let targets = || {
+        let own = spec.cluster_ips().iter().map(|&ip| Target { ip, endpoint: None, ports: cluster_ports });
+        own.chain(is_headless.then(endpoints).into_iter().flatten())
+    };
+    let is_named =
+        |port: &Port| port.labels.as_ref().is_some_and(|own| own.each_ref().map(|it| &**it).ends_with(labels));
+    let has_port = || targets().any(|target| target.ports.iter().any(is_named));
+    match (spec, labels) {
+        (Spec::ExternalName(target), []) => external_name(target, query),
+        (_, []) => (targets().chain(endpoints()).next().is_some()).then(|| host_records(targets().collect(), 0, query)),
+        (_, [host]) if !host.starts_with('_') => {
+            let ip = parse_dashed_ip(host).filter(|ip| dashed_ip(*ip) == *host);
+            let found = Vec::from_iter(endpoints().filter(|target| {
+                let hostname = target.endpoint.and_then(|endpoint| endpoint.hostname.as_deref());
+                hostname.map_or(Some(target.ip) == ip, |hostname| hostname == *host)
+            }));
+            (!found.is_empty()).then(|| host_records(found, 1, query))
+        }
+        (_, [_protocol]) => has_port().then(NameRecords::default),
+        (_, [_port, _protocol]) => has_port().then(|| srv_records(targets(), is_named, 2, query)),
+        _ => None,
+    }
+}
 
-/// Returns the records of a Service and its EndpointSlices. `zone` is the cluster domain.
-pub fn records_of<'a>(
-    zone: &Name,
-    service: &Service,
-    slices: impl Iterator<Item = &'a EndpointSlice>,
-) -> ServiceRecords {
-    let mut names = RecordsBuilder::default();
-    let Some((spec, base)) = service.spec.as_ref().zip(service_name(zone, service)) else { return names.0 };
-    if spec.type_.as_deref() == Some("ExternalName") {
-        names.add_external_name(&base, spec);
-        return names.0;
+/// Returns the names of an address. `base` is the Service's name.
+pub(crate) fn names_of(service: &Service, base: &Name, ip: IpAddr) -> BTreeSet<Name> {
+    let is_own = service.spec.as_ref().is_some_and(|spec| spec.cluster_ips().contains(&ip));
+    let endpoints = service.endpoints().filter(|(endpoint, _)| endpoint.ip == ip);
+    endpoints.filter_map(|(endpoint, _)| endpoint_name(base, endpoint)).chain(is_own.then(|| base.clone())).collect()
+}
+
+/// A CNAME answers a query of any type.
+fn external_name(target: &str, query: Query<'_>) -> Option<NameRecords> {
+    if let Ok(ip) = target.parse() {
+        return Some(query.matching([address_data(ip)]).into());
     }
-    let headless = spec.cluster_ip.as_deref() == Some("None");
-    let endpoints = endpoints(slices);
-    if headless {
-        names.add_headless(&base, &endpoints);
-    } else {
-        names.add_cluster_ips(&base, spec);
+    let mut target = Name::from_ascii(target).ok().filter(|_| !target.is_empty())?;
+    target.set_fqdn(true);
+    Some(vec![Record::from_rdata(query.name.clone(), TTL, RData::CNAME(CNAME(target)))].into())
+}
+
+/// Returns the addresses of a name that is `depth` labels below the Service's, and SRV records for all of its ports.
+fn host_records(mut targets: Vec<Target<'_>>, depth: usize, query: Query<'_>) -> NameRecords {
+    let mut found = srv_records(targets.iter().copied(), |_| true, depth, query);
+    targets.sort_unstable_by_key(|target| target.ip);
+    targets.dedup_by_key(|target| target.ip);
+    found.records.splice(..0, query.matching(targets.iter().map(|target| address_data(target.ip))));
+    found
+}
+
+fn srv_records<'a>(
+    targets: impl Iterator<Item = Target<'a>>,
+    is_wanted: impl Fn(&Port) -> bool,
+    depth: usize,
+    query: Query<'_>,
+) -> NameRecords {
+    if !query.wants(RecordType::SRV) {
+        return NameRecords::default();
     }
-    for (ip, host) in endpoints.keys() {
-        if let Some(name) = child(&base, host) {
-            names.add_address(&name, *ip);
-            names.0.reverse.push((*ip, name));
+    let base = (0..depth).fold(query.name.clone(), |name, _| name.base_name());
+    let mut hosts = BTreeMap::<Name, (BTreeSet<u16>, BTreeSet<IpAddr>)>::new();
+    let pairs = targets.flat_map(|target| target.ports.iter().map(move |port| (target, port)));
+    for (target, port) in pairs.filter(|(_, port)| is_wanted(port)).take(MAX_SRV_TARGETS) {
+        if let Some(host) = target.endpoint.map_or(Some(base.clone()), |endpoint| endpoint_name(&base, endpoint)) {
+            let (ports, ips) = hosts.entry(host).or_default();
+            ports.insert(port.number);
+            ips.insert(target.ip);
         }
     }
-    // Most names have one record, but room for four.
-    for name in names.0.forward.values_mut() {
-        (name.records, name.glue) = (name.records.clone(), name.glue.clone());
+    let count: usize = hosts.values().map(|(ports, _)| ports.len()).sum();
+    let weight = u16::try_from(SRV_WEIGHT / count.clamp(1, SRV_WEIGHT)).unwrap_or_default();
+    let mut found = NameRecords::default();
+    for (host, (ports, ips)) in hosts {
+        let values = ports.into_iter().map(|port| RData::SRV(SRV::new(0, weight, port, host.clone())));
+        found.records.extend(query.matching(values));
+        if query.record_type == RecordType::SRV {
+            found.glue.extend(ips.into_iter().map(|ip| Record::from_rdata(host.clone(), TTL, address_data(ip))));
+        }
     }
-    names.0
+    found
 }
 
-/// `<name>.<namespace>.svc.<zone>`
-fn service_name(zone: &Name, service: &Service) -> Option<Name> {
-    let namespace = child(&child(zone, "svc")?, service.metadata.namespace.as_deref()?)?;
-    child(&namespace, service.metadata.name.as_deref()?)
+fn endpoint_name(base: &Name, endpoint: &Endpoint) -> Option<Name> {
+    match &endpoint.hostname {
+        Some(hostname) => child(base, hostname),
+        None => child(base, &dashed_ip(endpoint.ip)),
+    }
 }
 
 /// Prepends a label to `parent`. Returns `None` if the name would be too long.
@@ -106,119 +173,15 @@ fn dashed_ip(ip: IpAddr) -> String {
     ip.to_string().replace(['.', ':'], "-")
 }
 
+pub(crate) fn parse_dashed_ip(label: &str) -> Option<IpAddr> {
+    let v4 = label.replace('-', ".").parse::<Ipv4Addr>().map(IpAddr::V4);
+    v4.or_else(|_| label.replace('-', ":").parse::<Ipv6Addr>().map(IpAddr::V6)).ok()
+}
+
 /// Returns the data of an A or AAAA record.
 pub(crate) fn address_data(ip: IpAddr) -> RData {
     match ip {
         IpAddr::V4(ip) => RData::A(A(ip)),
         IpAddr::V6(ip) => RData::AAAA(AAAA(ip)),
     }
-}
-
-/// The most address and port pairs of one Service that get SRV records. It is far more than fit in a response.
-const MAX_SRV_TARGETS: usize = 50_000;
-
-fn endpoints<'a>(slices: impl Iterator<Item = &'a EndpointSlice>) -> Endpoints {
-    let (mut endpoints, mut left) = (Endpoints::new(), MAX_SRV_TARGETS);
-    for slice in slices {
-        let port = |port: &k8s_openapi::api::discovery::v1::EndpointPort| {
-            let name = port.name.clone().unwrap_or_default();
-            let protocol = port.protocol.as_deref().unwrap_or("TCP").to_ascii_lowercase();
-            Some((name, protocol, u16::try_from(port.port?).ok()?))
-        };
-        let ports: Vec<_> = slice.ports.iter().flatten().filter_map(port).collect();
-        for endpoint in slice.endpoints.iter().flatten().filter(|endpoint| is_ready(endpoint)) {
-            for ip in endpoint.addresses.iter().filter_map(|address| address.parse::<IpAddr>().ok()) {
-                let host = endpoint.hostname.clone().filter(|host| !host.is_empty()).unwrap_or_else(|| dashed_ip(ip));
-                endpoints.entry((ip, host)).or_default().extend(ports.iter().take(left).cloned());
-                left = left.saturating_sub(ports.len());
-            }
-        }
-    }
-    endpoints
-}
-
-/// An unknown state counts as ready. The condition already reflects `publishNotReadyAddresses`.
-fn is_ready(endpoint: &Endpoint) -> bool {
-    endpoint.conditions.as_ref().and_then(|conditions| conditions.ready).unwrap_or(true)
-}
-
-#[derive(Default)]
-struct RecordsBuilder(ServiceRecords);
-
-impl RecordsBuilder {
-    fn add(&mut self, name: &Name, data: RData) {
-        let record = Record::from_rdata(name.clone(), TTL, data);
-        self.0.forward.entry(LowerName::new(name)).or_default().records.push(record);
-    }
-
-    fn add_address(&mut self, name: &Name, ip: IpAddr) {
-        self.add(name, address_data(ip));
-    }
-
-    fn add_external_name(&mut self, base: &Name, spec: &ServiceSpec) {
-        let Some(target) = spec.external_name.as_deref().filter(|target| !target.is_empty()) else { return };
-        if let Ok(ip) = target.parse() {
-            return self.add_address(base, ip);
-        }
-        if let Ok(mut target) = Name::from_ascii(target) {
-            target.set_fqdn(true);
-            self.add(base, RData::CNAME(CNAME(target)));
-        }
-    }
-
-    fn add_cluster_ips(&mut self, base: &Name, spec: &ServiceSpec) {
-        let listed = spec.cluster_ips.clone().unwrap_or_else(|| spec.cluster_ip.iter().cloned().collect());
-        let ips: Vec<IpAddr> = listed.iter().filter_map(|ip| ip.parse().ok()).collect();
-        for ip in &ips {
-            self.add_address(base, *ip);
-            self.0.reverse.push((*ip, base.clone()));
-        }
-        let mut targets = SrvTargets::new();
-        for port in spec.ports.iter().flatten().filter(|_| !ips.is_empty()) {
-            let Ok(number) = u16::try_from(port.port) else { continue };
-            let protocol = port.protocol.as_deref().unwrap_or("TCP").to_ascii_lowercase();
-            let named = port.name.as_deref().and_then(|port| srv_name(base, port, &protocol));
-            // An SRV query for the Service's own name returns all of its ports.
-            for name in named.into_iter().chain([base.clone()]) {
-                targets.entry(name).or_default().entry(base.clone()).or_default().add(number, &ips);
-            }
-        }
-        self.add_srv_records(targets);
-    }
-
-    fn add_headless(&mut self, base: &Name, endpoints: &Endpoints) {
-        for ip in endpoints.keys().map(|(ip, _)| *ip).collect::<BTreeSet<_>>() {
-            self.add_address(base, ip);
-        }
-        let mut targets = SrvTargets::new();
-        for ((ip, host), offered) in endpoints {
-            let Some(host) = child(base, host) else { continue };
-            for (port, protocol, number) in offered {
-                for name in srv_name(base, port, protocol).into_iter().chain([base.clone(), host.clone()]) {
-                    targets.entry(name).or_default().entry(host.clone()).or_default().add(*number, &[*ip]);
-                }
-            }
-        }
-        self.add_srv_records(targets);
-    }
-
-    fn add_srv_records(&mut self, targets: SrvTargets) {
-        for (name, hosts) in targets {
-            let count: usize = hosts.values().map(|target| target.ports.len()).sum();
-            let weight = u16::try_from(SRV_WEIGHT / count.clamp(1, SRV_WEIGHT)).unwrap_or_default();
-            for (host, SrvTarget { ports, ips }) in hosts {
-                for port in ports {
-                    self.add(&name, RData::SRV(SRV::new(0, weight, port, host.clone())));
-                }
-                let glue = ips.into_iter().map(|ip| Record::from_rdata(host.clone(), TTL, address_data(ip)));
-                self.0.forward.entry(LowerName::new(&name)).or_default().glue.extend(glue);
-            }
-        }
-    }
-}
-
-/// `_<port>._<protocol>.<base>`
-fn srv_name(base: &Name, port: &str, protocol: &str) -> Option<Name> {
-    let protocol = child(base, &format!("_{protocol}"))?;
-    child(&protocol, &format!("_{port}")).filter(|_| !port.is_empty())
 }

@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use anyhow::Context;
-use client::informer::{Change, Fields, IDENTITY, Informer, Key};
+use client::informer::{Change, Fields, IDENTITY, IDENTITY_AND_LABELS, Informer, Key};
 use ipnet::IpNet;
 use k8s_openapi::api::core::v1::{Namespace, Node, NodeStatus, Pod, Service};
 use k8s_openapi::api::discovery::v1::EndpointSlice;
@@ -18,7 +18,6 @@ use tokio_util::sync::CancellationToken;
 
 use crate::autopath::{self, Autopath};
 use crate::clients::{self, AllowedClients};
-use crate::cluster::Cluster;
 use crate::config::Config;
 use crate::forward::Forwarder;
 use crate::handler::Handler;
@@ -26,6 +25,7 @@ use crate::index::Index;
 use crate::metrics::{CacheEntries, Metrics};
 use crate::resolv_conf::ResolvConf;
 use crate::server::Sockets;
+use crate::zone::Zone;
 
 /// How long the first queries wait in their sockets for the initial sync, instead of failing.
 const INITIAL_SYNC_WAIT: Duration = Duration::from_secs(1);
@@ -33,14 +33,7 @@ const INITIAL_SYNC_WAIT: Duration = Duration::from_secs(1);
 const SERVICE_FIELDS: Fields =
     Fields::Only(&[("metadata", IDENTITY), ("spec", Fields::Except(&[("selector", Fields::None)]))]);
 const SLICE_FIELDS: Fields = Fields::Except(&[
-    (
-        "metadata",
-        Fields::Except(&[
-            ("managedFields", Fields::None),
-            ("annotations", Fields::None),
-            ("ownerReferences", Fields::None),
-        ]),
-    ),
+    ("metadata", IDENTITY_AND_LABELS),
     ("endpoints", Fields::Only(&[("addresses", Fields::All), ("hostname", Fields::All), ("conditions", Fields::All)])),
 ]);
 
@@ -52,7 +45,7 @@ pub async fn run(config: Config, shutdown: CancellationToken) -> anyhow::Result<
     let forwarder = Arc::new(Forwarder::new(Vec::new(), config.stubs.clone()));
     let synced = Arc::new(AtomicBool::new(false));
     let metrics = serve_metrics(&config, &forwarder, &synced, shutdown, &token).await?;
-    let index = Arc::new(RwLock::new(Index::new(config.cluster_domain.clone())));
+    let index = Arc::<RwLock<Index>>::default();
     let own = config.bind_addresses.iter().map(|address| IpNet::from(address.ip()));
     let clients =
         Arc::new(AllowedClients::new(&Vec::from_iter(own.chain(config.allow_from.iter().copied()))).including_host());
@@ -63,6 +56,7 @@ pub async fn run(config: Config, shutdown: CancellationToken) -> anyhow::Result<
     }
     tokio::spawn(watch_pods(client.clone(), clients.clone(), paths.clone(), token.clone()));
     let handler = Handler {
+        zone: Arc::new(Zone::new(&config.cluster_domain)),
         index: index.clone(),
         forwarder,
         clients: clients.clone(),
@@ -70,20 +64,18 @@ pub async fn run(config: Config, shutdown: CancellationToken) -> anyhow::Result<
         autopath: paths,
         metrics,
     };
-    let cluster = Arc::new(Cluster::new(config.cluster_domain, index.clone()));
     let watching = token.clone();
     let known = tokio::spawn(async move {
         // Until the Nodes are listed, any private address may query.
         watch_nodes(client.clone(), clients, watching.clone()).await;
-        let services = watch_services(&client, &cluster, &watching);
-        let slices = watch_slices(&client, &cluster, &watching);
-        let namespaces = watch_namespaces(&client, &cluster, &watching);
+        let services = watch_services(&client, index.clone(), &watching);
+        let slices = watch_slices(&client, index.clone(), &watching);
+        let namespaces = watch_namespaces(&client, index.clone(), &watching);
         services.synced().await;
         slices.synced().await;
         namespaces.synced().await;
         synced.store(true, Ordering::Relaxed);
-        let (services, slices, names) = (services.len(), slices.len(), index.read().name_count());
-        tracing::info!(services, slices, names, "synced DNS records for Services");
+        tracing::info!(services = services.len(), slices = slices.len(), "synced DNS records for Services");
     });
     let _ = tokio::time::timeout(INITIAL_SYNC_WAIT, known).await;
     tracing::info!(addresses = ?sockets.addresses()?, "serving DNS");
@@ -179,41 +171,45 @@ async fn watch_pods(
         .start(token);
 }
 
-fn watch_services(client: &kube::Client, cluster: &Arc<Cluster>, token: &CancellationToken) -> Informer<Service> {
-    let cluster = cluster.clone();
+fn watch_services(client: &kube::Client, index: Arc<RwLock<Index>>, token: &CancellationToken) -> Informer<Service> {
     Informer::builder(Api::<Service>::all(client.clone()), watcher::Config::default())
         .keep_fields(SERVICE_FIELDS)
+        .compressed()
         .on_change(move |change| match change {
-            Change::Added(service) | Change::Updated { new: service, .. } => cluster.set_service(service.clone()),
-            Change::Deleted(service) => {
-                let key = Key::of(service.as_ref());
-                cluster.remove_service(&key.namespace, &key.name);
-            }
+            Change::Added(service) | Change::Updated { new: service, .. } => index.write().set_service(service),
+            Change::Deleted(service) => index.write().remove_service(service),
         })
         .start(token.clone())
 }
 
-fn watch_slices(client: &kube::Client, cluster: &Arc<Cluster>, token: &CancellationToken) -> Informer<EndpointSlice> {
-    let cluster = cluster.clone();
+fn watch_slices(
+    client: &kube::Client,
+    index: Arc<RwLock<Index>>,
+    token: &CancellationToken,
+) -> Informer<EndpointSlice> {
     Informer::builder(Api::<EndpointSlice>::all(client.clone()), watcher::Config::default())
         .keep_fields(SLICE_FIELDS)
+        .compressed()
         .on_change(move |change| match change {
-            Change::Added(slice) => cluster.set_slice(slice.clone()),
-            Change::Updated { old, new } => cluster.replace_slice(old, new.clone()),
-            Change::Deleted(slice) => cluster.remove_slice(slice),
+            Change::Added(slice) => index.write().set_slice(slice),
+            Change::Updated { old, new } => index.write().update_slice(old, new),
+            Change::Deleted(slice) => index.write().remove_slice(slice),
         })
         .start(token.clone())
 }
 
-fn watch_namespaces(client: &kube::Client, cluster: &Arc<Cluster>, token: &CancellationToken) -> Informer<Namespace> {
-    let cluster = cluster.clone();
+fn watch_namespaces(
+    client: &kube::Client,
+    index: Arc<RwLock<Index>>,
+    token: &CancellationToken,
+) -> Informer<Namespace> {
     Informer::builder(Api::<Namespace>::all(client.clone()), watcher::Config::default())
         .trim(|namespace| namespace.metadata.managed_fields = None)
         .on_change(move |change| {
             let key = Key::of(change.object().as_ref());
             match change {
-                Change::Added(_) => cluster.add_namespace(&key.name),
-                Change::Deleted(_) => cluster.remove_namespace(&key.name),
+                Change::Added(_) => index.write().add_namespace(&key.name),
+                Change::Deleted(_) => index.write().remove_namespace(&key.name),
                 Change::Updated { .. } => {}
             }
         })

@@ -6,7 +6,7 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use client::informer::{Change, Fields, Informer, Key};
+use client::informer::{Change, Fields, IDENTITY_AND_LABELS, Informer, Key};
 use controllers::balancer::{AddressRange, announcing_node, ingress};
 use controllers::endpoint_slice::SERVICE_NAME;
 use k8s_openapi::api::core::v1::{Node, Service};
@@ -23,14 +23,7 @@ use crate::plan::host_ips;
 const CHECK_PERIOD: Duration = Duration::from_secs(30);
 const RETRY_DELAY: Duration = Duration::from_secs(1);
 const SLICE_FIELDS: Fields = Fields::Except(&[
-    (
-        "metadata",
-        Fields::Except(&[
-            ("managedFields", Fields::None),
-            ("annotations", Fields::None),
-            ("ownerReferences", Fields::None),
-        ]),
-    ),
+    ("metadata", IDENTITY_AND_LABELS),
     ("endpoints", Fields::Only(&[("nodeName", Fields::All), ("conditions", Fields::All)])),
 ]);
 

@@ -38,6 +38,15 @@ pub const IDENTITY: Fields = Fields::Only(&[
     ("resourceVersion", Fields::All),
 ]);
 
+/// Like [`IDENTITY`], with the labels.
+pub const IDENTITY_AND_LABELS: Fields = Fields::Only(&[
+    ("namespace", Fields::All),
+    ("name", Fields::All),
+    ("uid", Fields::All),
+    ("resourceVersion", Fields::All),
+    ("labels", Fields::All),
+]);
+
 /// An informer compresses objects only while it has at least this many.
 const MIN_OBJECTS_TO_COMPRESS: usize = 64;
 

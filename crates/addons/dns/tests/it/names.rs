@@ -12,7 +12,7 @@ const REFUSED: &str = "REFUSED:  | ";
 
 async fn shop() -> Server {
     let server = start(Vec::new()).await;
-    server.cluster.add_namespace("shop");
+    server.index.write().add_namespace("shop");
     let ports = json!([{"name": "http", "port": 80, "protocol": "TCP"}, {"name": "q", "port": 53, "protocol": "UDP"}]);
     server.service("shop", "web", json!({"clusterIP": "10.96.0.20", "ports": ports}));
     server.service("shop", "db", json!({"clusterIP": "None", "ports": [{"name": "http", "port": 80}]}));

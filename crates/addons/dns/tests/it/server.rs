@@ -7,12 +7,12 @@ use std::time::Duration;
 
 use dns::autopath::Autopath;
 use dns::clients::AllowedClients;
-use dns::cluster::Cluster;
 use dns::forward::Forwarder;
 use dns::handler::Handler;
 use dns::index::Index;
 use dns::metrics::Metrics;
 use dns::server::Sockets;
+use dns::zone::Zone;
 use hickory_proto::op::{Edns, Message, MessageType, OpCode, Query};
 use hickory_proto::rr::{Name, RecordType};
 use k8s_openapi::api::core::v1::Service;
@@ -27,7 +27,7 @@ pub const DEADLINE: Duration = Duration::from_secs(10);
 
 pub struct Server {
     pub address: SocketAddr,
-    pub cluster: Arc<Cluster>,
+    pub index: Arc<RwLock<Index>>,
     pub autopath: Arc<Autopath>,
     pub metrics: daemon::metrics::Metrics,
     _stop: DropGuard,
@@ -43,7 +43,7 @@ pub async fn start_synced(upstreams: Vec<SocketAddr>, synced: bool) -> Server {
 
 pub async fn start_at(address: SocketAddr, upstreams: Vec<SocketAddr>, synced: bool) -> Server {
     let zone = Name::from_ascii("cluster.local.").expect("a name");
-    let index = Arc::new(RwLock::new(Index::new(zone.clone())));
+    let index = Arc::<RwLock<Index>>::default();
     let forwarder = Arc::new(Forwarder::new(upstreams, Vec::new()));
     let registry = daemon::metrics::Metrics::default();
     let metrics = registry.register(|registry| Metrics::register(registry, &forwarder.hits, &forwarder.misses));
@@ -51,23 +51,29 @@ pub async fn start_at(address: SocketAddr, upstreams: Vec<SocketAddr>, synced: b
     clients.set_synced();
     let autopath = Arc::new(Autopath::new(&zone).expect("a short zone"));
     let synced = Arc::new(AtomicBool::new(synced));
-    let handler =
-        Handler { index: index.clone(), forwarder, clients, synced, autopath: Some(autopath.clone()), metrics };
+    let handler = Handler {
+        zone: Arc::new(Zone::new(&zone)),
+        index: index.clone(),
+        forwarder,
+        clients,
+        synced,
+        autopath: Some(autopath.clone()),
+        metrics,
+    };
     let sockets = Sockets::bind(&[address]).await.expect("loopback has free ports");
     let address = sockets.addresses().expect("bound")[0];
     let token = CancellationToken::new();
     tokio::spawn(sockets.serve(handler, token.clone()));
-    let cluster = Arc::new(Cluster::new(zone, index));
-    Server { address, cluster, autopath, metrics: registry, _stop: token.drop_guard() }
+    Server { address, index, autopath, metrics: registry, _stop: token.drop_guard() }
 }
 
 impl Server {
     pub fn service(&self, namespace: &str, name: &str, spec: Value) {
-        self.cluster.set_service(Arc::new(service(namespace, name, spec)));
+        self.index.write().set_service(&service(namespace, name, spec));
     }
 
     pub fn slice(&self, namespace: &str, service: &str, endpoints: Value) {
-        self.cluster.set_slice(Arc::new(slice(namespace, service, endpoints)));
+        self.index.write().set_slice(&slice(namespace, service, endpoints));
     }
 
     pub async fn ask(&self, name: &str, record_type: RecordType) -> Message {
