@@ -1,6 +1,6 @@
 //! emptyDir and hostPath volumes.
 
-use std::os::unix::fs::{FileTypeExt, MetadataExt, PermissionsExt};
+use std::os::unix::fs::{FileTypeExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 
 use k8s_openapi::api::core::v1::{EmptyDirVolumeSource, HostPathVolumeSource};
@@ -9,7 +9,7 @@ use kubelet_common::interrupt::interruptible;
 use kubelet_common::keyed_mutex::KeyedMutex;
 use nix::mount::MsFlags;
 
-use crate::mounts::path_error;
+use crate::mounts::{is_mount, path_error};
 use crate::volume::Result;
 
 /// The timeout of an operation on a host path. The pod retries afterwards.
@@ -40,20 +40,11 @@ pub(crate) fn ensure_tmpfs(path: &Path, size_bytes: Option<i64>) -> Result<()> {
 
 fn mount(kind: &str, path: &Path, options: Option<String>) -> Result<()> {
     std::fs::create_dir_all(path).map_err(path_error(path))?;
-    if has_own_file_system(path)? {
+    if is_mount(path)? {
         return Ok(());
     }
     let mounted = nix::mount::mount(Some(kind), path, Some(kind), MsFlags::empty(), options.as_deref());
     mounted.map_err(|e| format!("failed to mount {kind} at {}: {e}", path.display()))
-}
-
-/// Whether a tmpfs or hugetlbfs is mounted on `path`. The mount table would tell too, but it grows with the pods.
-fn has_own_file_system(path: &Path) -> Result<bool> {
-    let device = |path: &Path| path.symlink_metadata().map(|found| found.dev());
-    match device(path).and_then(|own| Ok(own != device(&path.join(".."))?)) {
-        Err(error) if error.kind() == std::io::ErrorKind::NotFound => Ok(false),
-        outcome => outcome.map_err(path_error(path)),
-    }
 }
 
 /// The settings of a new emptyDir.
@@ -76,7 +67,7 @@ pub(crate) fn empty_dir(
     let ready = meta.join("ready");
     let medium = source.medium.as_deref().unwrap_or_default();
     // A memory-backed volume is lost when the node reboots.
-    let is_intact = || if medium.is_empty() { ensure_dir(path) } else { has_own_file_system(path) };
+    let is_intact = || if medium.is_empty() { ensure_dir(path) } else { is_mount(path) };
     if ready.exists() && is_intact()? {
         return Ok(());
     }

@@ -6,6 +6,8 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use daemon::mount_table;
+use nix::errno::Errno;
+use nix::fcntl::{self, OFlag, OpenHow, ResolveFlag};
 use parking_lot::Mutex;
 
 use crate::volume::Result;
@@ -13,8 +15,9 @@ use crate::volume::Result;
 /// Unmounts everything in a pod's directory, and then removes it. If an unmount fails, nothing is deleted, because the
 /// mount may hold another file system's data.
 pub(crate) fn remove_pod_dir(dir: &Path) -> std::io::Result<()> {
-    unmount_below(dir)?;
-    if !mounts_below(dir)?.is_empty() {
+    let mounts = mounts_below(dir)?;
+    unmount(&mounts)?;
+    if !mounts.is_empty() && !mounts_below(dir)?.is_empty() {
         return Err(std::io::Error::other("the pod directory still contains mounts"));
     }
     remove_tree(dir)
@@ -32,8 +35,12 @@ pub(crate) fn remove_tree(top: &Path) -> std::io::Result<()> {
 }
 
 pub(crate) fn unmount_below(dir: &Path) -> std::io::Result<()> {
+    if probe(dir) == Err(Errno::ENOENT) { Ok(()) } else { unmount(&mounts_below(dir)?) }
+}
+
+fn unmount(mounts: &[PathBuf]) -> std::io::Result<()> {
     let flags = nix::mount::MntFlags::MNT_DETACH | nix::mount::MntFlags::UMOUNT_NOFOLLOW;
-    for (top, has_nested) in outermost_mounts(&mounts_below(dir)?) {
+    for (top, has_nested) in outermost_mounts(mounts) {
         if has_nested {
             // Mounts within a subPath are propagated copies of the host's, which would be unmounted with them unless
             // made private.
@@ -43,7 +50,7 @@ pub(crate) fn unmount_below(dir: &Path) -> std::io::Result<()> {
         match nix::mount::umount2(top, flags) {
             // Below a directory that is bind-mounted onto itself, each mount is listed twice, and one unmount removes
             // both.
-            Err(nix::errno::Errno::EINVAL) if mounts_below(top)?.is_empty() => {}
+            Err(Errno::EINVAL) if mounts_below(top)?.is_empty() => {}
             ended => ended?,
         }
     }
@@ -105,8 +112,23 @@ pub(crate) fn file_system(dir: &Path) -> Option<(String, String)> {
     Some((topmost.file_system, topmost.options))
 }
 
+/// Fails with `EXDEV` if `path` is a mount point. It neither enters that mount, which may hang, nor reads the mount
+/// table, which grows with the pods.
+fn probe(path: &Path) -> nix::Result<()> {
+    let (parent, name) = path.parent().zip(path.file_name()).ok_or(Errno::EINVAL)?;
+    let flags = OFlag::O_PATH | OFlag::O_CLOEXEC;
+    let parent = fcntl::open(parent, flags, nix::sys::stat::Mode::empty())?;
+    let how = OpenHow::new().flags(flags | OFlag::O_NOFOLLOW).resolve(ResolveFlag::RESOLVE_NO_XDEV);
+    fcntl::openat2(parent, name, how).map(drop)
+}
+
 pub(crate) fn is_mount(path: &Path) -> Result<bool> {
-    Ok(mounts_below(path).map_err(path_error(path))?.contains(&resolve_parent(path)))
+    match probe(path) {
+        Err(Errno::EXDEV) => Ok(true),
+        Ok(()) | Err(Errno::ENOENT | Errno::ENOTDIR) => Ok(false),
+        // Linux before 5.6 lacks `openat2`.
+        Err(_) => Ok(mounts_below(path).map_err(path_error(path))?.contains(&resolve_parent(path))),
+    }
 }
 
 pub(crate) fn path_error(path: &Path) -> impl Fn(std::io::Error) -> String {
@@ -123,6 +145,9 @@ mod tests {
         let dir = tempfile::tempdir().expect("a temporary directory");
         std::os::unix::fs::symlink("/", dir.path().join("root")).expect("a link");
         assert_eq!(is_mount(&dir.path().join("root/proc")), Ok(true));
+        for other in ["root", "root/proc/self", "missing", "missing/below"] {
+            assert_eq!(is_mount(&dir.path().join(other)), Ok(false), "{other}");
+        }
     }
 
     #[test]
