@@ -17,6 +17,7 @@ const FIELD_MANAGER: &str = "coxswain-apply";
 pub const PRUNE_ANNOTATION: &str = "coxswain.io/prune";
 /// Marks an object that did not exist before it was applied from a file.
 const CREATED_ANNOTATION: &str = "coxswain.io/created-from-file";
+const CONCURRENT_APPLIES: usize = 8;
 const KINDS_WITH_DATA: [&str; 4] =
     ["Namespace", "CustomResourceDefinition", "PersistentVolumeClaim", "PersistentVolume"];
 
@@ -86,8 +87,21 @@ impl<'a> Applier<'a> {
         Ok(resource.path(namespace(object), meta::name(object)))
     }
 
+    /// Applies objects at their paths concurrently. Returns the UID and path of each, in the same order.
+    pub fn apply_all(&self, targets: Vec<anyhow::Result<(String, &Value)>>) -> Vec<anyhow::Result<(String, String)>> {
+        let (size, mut targets) = (targets.len().div_ceil(CONCURRENT_APPLIES), targets.into_iter());
+        let apply = |(path, object): (String, &Value)| Ok((self.apply(&path, object)?, path));
+        std::thread::scope(|scope| {
+            let parts = std::iter::repeat_with(|| Vec::from_iter(targets.by_ref().take(size)));
+            let threads = Vec::from_iter(parts.take_while(|part| !part.is_empty()).map(|part| {
+                scope.spawn(move || Vec::from_iter(part.into_iter().map(|target| target.and_then(apply))))
+            }));
+            threads.into_iter().flat_map(|thread| thread.join().expect("applying does not panic")).collect()
+        })
+    }
+
     /// Returns the object's UID.
-    pub fn apply(&self, path: &str, object: &Value) -> anyhow::Result<String> {
+    fn apply(&self, path: &str, object: &Value) -> anyhow::Result<String> {
         let mut object = object.clone();
         if self.api.find(path)?.is_none_or(|live| is_set(&live, CREATED_ANNOTATION))
             && let annotations @ (Value::Null | Value::Object(_)) = &mut object["metadata"]["annotations"]

@@ -158,11 +158,19 @@ fn apply(
     rival: &dyn Fn(usize, &str) -> Option<String>,
 ) -> (Inventory, Vec<String>) {
     let (mut applied, mut errors) = (Inventory::new(), Vec::new());
-    for (index, (line, object)) in manifest.objects.iter().enumerate() {
-        let result = applier.path(object).and_then(|path| match rival(index, &path) {
-            Some(place) => anyhow::bail!("it is also in {place}: keep only one"),
-            None => Ok((applier.apply(&path, object)?, path)),
-        });
+    let mut results = Vec::new();
+    // An object may depend on earlier ones of other kinds, so only neighbors of one kind are applied concurrently.
+    for run in manifest.objects.chunk_by(|(_, one), (_, other)| one["kind"] == other["kind"]) {
+        let targets = Vec::from_iter(run.iter().zip(results.len()..).map(|((_, object), index)| {
+            let path = applier.path(object)?;
+            match rival(index, &path) {
+                Some(place) => anyhow::bail!("it is also in {place}: keep only one"),
+                None => Ok((path, object)),
+            }
+        }));
+        results.extend(applier.apply_all(targets));
+    }
+    for ((line, object), result) in manifest.objects.iter().zip(results) {
         match result {
             Ok((uid, path)) => drop(applied.insert(uid, path)),
             Err(error) if errors.len() < MAX_ERRORS_PER_FILE => {
