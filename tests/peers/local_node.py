@@ -11,6 +11,7 @@ from contextlib import contextmanager
 from functools import partial
 from pathlib import Path
 
+import images
 import measure
 
 PODS = "/api/v1/namespaces/default/pods"
@@ -51,7 +52,8 @@ def cluster(programs: Path, has_crun: bool) -> Iterator[measure.Process]:
     coxswain = partial(subprocess.check_output, env=env)
     command = [programs / "coxswain", f"--dir={DIR}"]
     # Upstream's kube-proxy would change a setting of the whole machine.
-    coxswain([*command, "up", "--kubernetes-version=1.36", "--extra-arg=kube-proxy=--conntrack-max-per-core=0"])
+    flags = ["--kubernetes-version=1.36", "--extra-arg=kube-proxy=--conntrack-max-per-core=0", "--config=-"]
+    coxswain([*command, "up", *flags], input=f"registries: {{'localhost:{images.PORT}': {{}}}}".encode())
     try:
         if (DIR / "nodes/node-1/use-crun").exists() != has_crun:
             raise RuntimeError("the node has the wrong runtime: crun must work, and must not be installed on the host")

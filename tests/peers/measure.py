@@ -4,6 +4,7 @@ import argparse
 import http.client
 import json
 import os
+import socket
 import ssl
 import statistics
 import subprocess
@@ -90,6 +91,11 @@ def daemon(*command: str | Path) -> Iterator[Process]:
             raise
         finally:
             process.kill()
+
+
+def listens(port: int) -> bool:
+    with socket.socket() as probe:
+        return probe.connect_ex(("127.0.0.1", port)) == 0
 
 
 def wait_until(is_done: Callable[[], bool]) -> None:

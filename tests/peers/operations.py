@@ -1,11 +1,11 @@
 """Times the kubectl commands that reach the kubelet, beside upstream's. Both sides have our control plane and runc."""
 
-import socket
 import subprocess
 import time
 import urllib.request
 from pathlib import Path
 
+import images
 import local_node
 import measure
 from local_node import pod, side, start
@@ -23,12 +23,8 @@ def kubectl(*arguments: str) -> float:
 
 
 def download(name: str) -> float:
-    def listens() -> bool:
-        with socket.socket() as probe:
-            return probe.connect_ex(("127.0.0.1", FORWARDED_PORT)) == 0
-
     with measure.daemon(*KUBECTL, "port-forward", name, f"{FORWARDED_PORT}:8080"):
-        measure.wait_until(listens)
+        measure.wait_until(lambda: measure.listens(FORWARDED_PORT))
         started = time.monotonic()
         with urllib.request.urlopen(f"http://127.0.0.1:{FORWARDED_PORT}/file") as response:
             response.read()
@@ -46,6 +42,14 @@ def with_volumes(name: str, count: int) -> dict:
     return mounted
 
 
+def pull(name: str, megabytes: int) -> float:
+    with images.served(megabytes) as image:
+        pulling = pod(name)
+        pulling["spec"]["containers"][0]["image"] = image
+        del pulling["spec"]["containers"][0]["readinessProbe"]
+        return start([pulling])
+
+
 def at_scale(scale: int) -> measure.Rows:
     name, megabytes, lines, volumes, pods = f"x{scale}", 20 * scale, 8000 * scale, 5 * scale, 4 * scale
     rows = {f"start with {volumes} Secret volumes": start([with_volumes(name, volumes)])}
@@ -59,6 +63,7 @@ def at_scale(scale: int) -> measure.Rows:
         f"cp to a pod, {megabytes} MB": kubectl("cp", "file", f"{name}:/tmp/file"),
         f"exec cat, {megabytes} MB": kubectl("exec", name, "--", "cat", "/tmp/file"),
         f"port-forward, {megabytes} MB": download(name),
+        f"pull and start, {megabytes} MB": pull(f"{name}-pull", megabytes),
     }
     start([pod(f"{name}-{number}") for number in range(pods)])
     rows |= {
