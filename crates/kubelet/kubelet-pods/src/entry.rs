@@ -131,7 +131,7 @@ impl PodEntry {
 
     pub fn update(&self, change: impl FnOnce(&mut DesiredPod)) {
         change(&mut self.desired.lock());
-        self.updated.notify_one();
+        self.notify_update();
         notify_change();
     }
 
@@ -162,8 +162,11 @@ impl PodEntry {
         self.wake.notified().await;
     }
 
-    /// Waits for an update from the pod's source. That needs no new query to the runtime, as it is usually caused by
-    /// the kubelet's own status write.
+    /// Wakes the worker for a change that needs no new query to the runtime, such as the kubelet's own status write.
+    pub(crate) fn notify_update(&self) {
+        self.updated.notify_one();
+    }
+
     pub async fn wait_for_update(&self) {
         self.updated.notified().await;
     }

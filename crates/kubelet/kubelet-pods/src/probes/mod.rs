@@ -215,7 +215,8 @@ impl ProbeTask {
         if let Some(result_change) = outcome.and_then(|outcome| state.record(outcome)) {
             self.entry.probes.lock().entry(self.id.clone()).or_default().set(self.kind, result_change);
             self.result_changes.send_replace(());
-            self.entry.wake();
+            // A failure may mean that the container has exited.
+            if result_change == Outcome::Success { self.entry.notify_update() } else { self.entry.wake() }
         }
     }
 

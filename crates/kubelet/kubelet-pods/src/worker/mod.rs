@@ -31,7 +31,7 @@ use podsync::{
     pod as spec,
 };
 use tokio::sync::{mpsc, watch};
-use tokio::task::{AbortHandle, JoinSet};
+use tokio::task::{AbortHandle, JoinError, JoinSet};
 
 use self::lifecycle::{Cleanup, Lifecycle};
 use self::reporting::LastReported;
@@ -189,11 +189,16 @@ impl Worker {
             () = self.entry.wait_for_update() => return,
             () = self.entry.wait_for_wake() => {}
             () = timer => {}
-            Some(update) = self.tasks.progress.recv() => return self.apply_progress(update),
-            Some(done) = self.tasks.running.join_next(), if !self.tasks.running.is_empty() => match done {
-                Err(error) if error.is_panic() => std::panic::resume_unwind(error.into_panic()),
-                done => self.apply_result(done.ok()),
-            },
+            Some(update) = self.tasks.progress.recv() => {
+                self.apply_progress(update);
+                // A job's last reports and its end come together, and need only one query of the runtime.
+                while let Ok(update) = self.tasks.progress.try_recv() {
+                    self.apply_progress(update);
+                }
+                let Some(done) = self.tasks.running.try_join_next() else { return };
+                self.apply_result(done);
+            }
+            Some(done) = self.tasks.running.join_next(), if !self.tasks.running.is_empty() => self.apply_result(done),
         }
         self.observer.invalidate();
     }
@@ -224,7 +229,11 @@ impl Worker {
         }
     }
 
-    fn apply_result(&mut self, done: Option<TaskResult>) {
+    fn apply_result(&mut self, done: Result<TaskResult, JoinError>) {
+        let done = match done {
+            Err(error) if error.is_panic() => std::panic::resume_unwind(error.into_panic()),
+            done => done.ok(),
+        };
         match done {
             Some(TaskResult::Killed(ContainerKill { id, steps, .. })) => {
                 self.sync_state.finished_pre_stop.extend((steps == KillSteps::Hook).then(|| id.clone()));
