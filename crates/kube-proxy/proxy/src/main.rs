@@ -4,6 +4,7 @@ use proxy::config::Config;
 use proxy::flags::Flags;
 
 fn main() -> anyhow::Result<()> {
+    daemon::heap::configure();
     let WithValidateOnly::<Flags> { line: flags, validate_only, .. } = daemon::empty_flags::parse_overrides();
     daemon::telemetry::init(&flags.log);
     daemon::emulation::set_reported_version(flags.emulation.version());

@@ -145,7 +145,10 @@ impl Proxier {
             match self.sync(full, failures, service_health).await {
                 Ok(()) => {
                     failures = 0;
-                    last_full = if full { started } else { last_full };
+                    if full {
+                        last_full = started;
+                        daemon::heap::trim();
+                    }
                 }
                 Err(error) => {
                     failures += 1;

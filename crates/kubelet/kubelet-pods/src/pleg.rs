@@ -233,6 +233,7 @@ async fn housekeeping_loop(deps: &dyn PlegDeps, pods: &Pods) {
         if let Ok(running) = snapshot(deps.cri()).await {
             housekeeping::remove_orphans(deps, pods, running.keys()).await;
         }
+        daemon::heap::trim();
         tokio::time::sleep(RELIST_INTERVAL).await;
     }
 }

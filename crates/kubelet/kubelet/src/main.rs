@@ -16,6 +16,7 @@ static ALLOCATOR: ZeroAlloc<System> = ZeroAlloc(System);
 const WORKER_THREADS: usize = 2;
 
 fn main() -> ExitCode {
+    daemon::heap::configure();
     // Containers of any user must be able to traverse the directories of their volumes.
     umask(Mode::S_IWGRP | Mode::S_IWOTH);
     let flags: Flags = daemon::empty_flags::parse_overrides();

@@ -18,6 +18,7 @@ pub mod flags;
 pub mod framing;
 pub mod gates;
 pub mod health;
+pub mod heap;
 pub mod idle;
 pub mod indentation;
 pub mod join;
