@@ -143,7 +143,7 @@ pub fn inject(world: &mut World, rng: &mut StdRng) {
     }
 }
 
-fn resize(world: &mut World, uid: &str, rng: &mut StdRng) {
+pub fn resize(world: &mut World, uid: &str, rng: &mut StdRng) {
     let mut pod = Pod::clone(&world.pods[uid]);
     let spec = pod.spec.as_mut().expect("a spec");
     let all = spec.containers.iter_mut().chain(spec.init_containers.iter_mut().flatten());

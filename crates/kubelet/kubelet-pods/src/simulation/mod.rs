@@ -40,6 +40,16 @@ fn temporary_root() -> tempfile::TempDir {
     tempfile::tempdir_in("/dev/shm").or_else(|_| tempfile::tempdir()).expect("a temporary directory")
 }
 
+/// Runs until a new resize is in progress, or for a second. Resizes are too short for restarts to interrupt by chance.
+fn begin_resize(kubelet: &Kubelet, world: &SharedWorld, rng: &mut StdRng) {
+    let active = world.lock().pods.iter().find(|(_, pod)| !invariants::has_ended(pod)).map(|(uid, _)| uid.clone());
+    let Some(uid) = active else { return };
+    faults::resize(&mut world.lock(), &uid, rng);
+    for _ in (0..100).take_while(|_| !world.lock().in_flight.contains(&"update_container_resources")) {
+        kubelet.run_for(Duration::from_millis(10));
+    }
+}
+
 /// Injects faults, lets the node converge, restarts the idle kubelet, and deletes all pods.
 fn simulate(seed: u64) -> SharedWorld {
     let root = temporary_root();
@@ -58,6 +68,9 @@ fn simulate(seed: u64) -> SharedWorld {
     for _ in 0..FAULTS_PER_SEED {
         kubelet.run_for(faults::random_pause(&mut rng));
         if rng.random_bool(0.15) {
+            if rng.random_bool(0.2) {
+                begin_resize(&kubelet, &world, &mut rng);
+            }
             kubelet = kubelet.restart(faults::random_pause(&mut rng), |world| {
                 if rng.random_bool(0.5) {
                     faults::inject(world, &mut rng);
