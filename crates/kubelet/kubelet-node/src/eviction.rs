@@ -94,7 +94,7 @@ impl Evictor for VolumeEvictor<'_> {
 
 /// Evicts the pods that exceed their ephemeral storage limits, even if the disk is not full.
 async fn enforce_storage_limits(deps: &dyn EvictionDeps, pods: &Pods) {
-    let mut limited = pods.active_except("");
+    let mut limited = pods.admitted_specs();
     limited.retain(|pod| disk_limits::has_limits(pod) && podsync::victim::is_evictable(pod));
     if limited.is_empty() {
         return;
@@ -176,7 +176,7 @@ async fn are_layer_stats_outdated(cri: &cri::Client, since: SystemTime) -> bool 
 async fn remove_terminated_pods(deps: &dyn EvictionDeps, pods: &Pods) -> bool {
     let mut has_cleared = false;
     for entry in pods.all() {
-        let (pod, runtime) = (entry.desired().pod, entry.view().runtime);
+        let (pod, runtime) = (entry.desired().pod, entry.view().runtime.clone());
         if spec::is_terminal(&pod) && !runtime.any_running() && !runtime.containers.is_empty() {
             housekeeping::remove_runtime_state(deps.settings(), deps.cri(), deps.cgroups(), &pod, &runtime).await;
             entry.wake();

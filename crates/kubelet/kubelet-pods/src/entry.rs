@@ -68,7 +68,7 @@ pub struct PodEntry {
     pub probe_counts: Mutex<BTreeMap<(String, &'static str, &'static str), u64>>,
     /// Counts the beginnings and ends of the pauses for backups, so it is odd during one.
     pub(crate) pause_edges: AtomicU64,
-    view: Mutex<SyncResult>,
+    view: Mutex<Arc<SyncResult>>,
     /// Cancelled after the worker's first sync. Until then only the pod's initial status is known.
     first_sync: CancellationToken,
     /// The last status that the API server accepted, and the pod's resource version after that write.
@@ -108,7 +108,7 @@ impl PodEntry {
             probes,
             probe_counts: Mutex::default(),
             pause_edges: AtomicU64::default(),
-            view: Mutex::new(view),
+            view: Mutex::new(Arc::new(view)),
             first_sync: CancellationToken::new(),
             written: Mutex::default(),
             status_write: tokio::sync::Mutex::default(),
@@ -144,7 +144,8 @@ impl PodEntry {
     /// not.
     pub(crate) fn restore_status(&self, status: PodStatus) {
         self.probes.lock().extend(initial_probe_results(Some(&status)));
-        let current = &mut self.view.lock().status;
+        let mut view = self.view.lock();
+        let current = &mut Arc::make_mut(&mut view).status;
         if current.as_ref().is_none_or(|current| has_terminal_phase(&status) && !has_terminal_phase(current)) {
             *current = Some(status);
         }
@@ -171,7 +172,7 @@ impl PodEntry {
         self.updated.notified().await;
     }
 
-    pub fn view(&self) -> SyncResult {
+    pub fn view(&self) -> Arc<SyncResult> {
         self.view.lock().clone()
     }
 
@@ -182,7 +183,7 @@ impl PodEntry {
 
     pub(crate) fn set_sync_result(&self, view: SyncResult) {
         let is_running = view.runtime.any_running();
-        *self.view.lock() = view;
+        *self.view.lock() = Arc::new(view);
         self.first_sync.cancel();
         notify_change();
         if !is_running {

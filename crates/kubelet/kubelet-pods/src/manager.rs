@@ -153,7 +153,7 @@ impl Pods {
     }
 
     /// Like [`Self::active_except`] for all pods, but their statuses may be outdated.
-    pub(crate) fn admitted_specs(&self) -> Vec<Arc<Pod>> {
+    pub fn admitted_specs(&self) -> Vec<Arc<Pod>> {
         self.active_specs(|entry| *entry.is_admitted.lock() == Some(true))
     }
 
@@ -199,8 +199,9 @@ impl Pods {
 
     /// Makes all pods that are not running retry their start or cleanup, for example after a driver has registered.
     pub fn retry_non_running(&self) {
-        let is_running =
-            |entry: &PodEntry| entry.view().status.is_some_and(|status| status.phase.as_deref() == Some("Running"));
+        let is_running = |entry: &PodEntry| {
+            entry.view().status.as_ref().is_some_and(|status| status.phase.as_deref() == Some("Running"))
+        };
         self.all().iter().filter(|entry| !is_running(entry)).for_each(|entry| self.request_refresh(entry));
     }
 

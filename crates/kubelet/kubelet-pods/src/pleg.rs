@@ -18,6 +18,7 @@ use kubelet_common::deps::HasMetrics;
 use kubelet_common::metrics::Metrics;
 use kubelet_devices::cpu_manager;
 use kubelet_volumes::{csi, pvc};
+use podsync::{PodRuntime, State};
 use tokio::sync::watch;
 
 use crate::clock;
@@ -130,11 +131,10 @@ async fn handle_events(deps: &Arc<dyn PlegDeps>, pods: &Arc<Pods>, source: Event
 }
 
 async fn relist_without_events(cri: &cri::Client, metrics: &Metrics, pods: &Pods, mut streams: watch::Receiver<u8>) {
-    let mut last = Snapshot::new();
     while streams.wait_for(|open| *open == 0).await.is_ok() {
         tokio::time::sleep(RELIST_INTERVAL_WITHOUT_EVENTS).await;
         if *streams.borrow() == 0 {
-            wake_changed_pods(cri, metrics, pods, &mut last).await.unwrap_or_default();
+            wake_changed_pods(cri, metrics, pods).await.unwrap_or_default();
         }
     }
 }
@@ -191,22 +191,45 @@ async fn exit_state(cri: &cri::Client, id: &str) -> Option<(String, bool)> {
     Some((uid_of(&status.labels)?, status.state() != PodSandboxState::SandboxReady))
 }
 
-async fn wake_changed_pods(cri: &cri::Client, metrics: &Metrics, pods: &Pods, last: &mut Snapshot) -> cri::Result<()> {
+/// Wakes the workers that last saw something other than what the runtime lists.
+async fn wake_changed_pods(cri: &cri::Client, metrics: &Metrics, pods: &Pods) -> cri::Result<()> {
     let began = Instant::now();
     let now = snapshot(cri).await;
     metrics.record_relist(began);
-    let now = now?;
-    now.keys().chain(last.keys()).filter(|uid| now.get(*uid) != last.get(*uid)).for_each(|uid| pods.wake(uid));
-    *last = now;
+    let mut now = now?;
+    for entry in pods.all() {
+        if now.remove(&entry.uid).unwrap_or_default() != listed_states(&entry.view().runtime) {
+            entry.wake();
+        }
+    }
     Ok(())
 }
 
+/// Returns a pod's part of a [`Snapshot`].
+fn listed_states(runtime: &PodRuntime) -> Vec<(String, i32)> {
+    let sandboxes = runtime.sandboxes.iter().map(|sandbox| {
+        let state = if sandbox.ready { PodSandboxState::SandboxReady } else { PodSandboxState::SandboxNotready };
+        (sandbox.id.clone(), state.into())
+    });
+    let containers = runtime.containers.iter().map(|container| {
+        let state = match container.state {
+            State::Created => ContainerState::ContainerCreated,
+            State::Running { .. } => ContainerState::ContainerRunning,
+            State::Exited(_) => ContainerState::ContainerExited,
+            State::Unknown => ContainerState::ContainerUnknown,
+        };
+        (container.id.clone(), state.into())
+    });
+    let mut all = Vec::from_iter(sandboxes.chain(containers));
+    all.sort();
+    all
+}
+
 async fn relist(deps: &Arc<dyn PlegDeps>, pods: &Arc<Pods>, relisted: &watch::Sender<Instant>) {
-    let mut last = Snapshot::new();
     loop {
         tokio::time::sleep(RELIST_INTERVAL).await;
         relisted.send_replace(Instant::now());
-        if wake_changed_pods(deps.cri(), deps.metrics(), pods, &mut last).await.is_err() {
+        if wake_changed_pods(deps.cri(), deps.metrics(), pods).await.is_err() {
             continue;
         }
         cpu_manager::reconcile(&**deps).await;

@@ -83,7 +83,7 @@ pub async fn serve(
 
 /// Finds the container instance whose log is requested. The errors have upstream's messages.
 fn find_container_instance(entry: &PodEntry, name: &str, previous: bool) -> Result<Container, String> {
-    let view = entry.view();
+    let view = Arc::unwrap_or_clone(entry.view());
     let pod = spec::name(&entry.desired().pod).to_owned();
     let mut instances = view.runtime.containers.into_iter().filter(|c| c.name == name);
     let lists = view

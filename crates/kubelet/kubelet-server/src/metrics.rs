@@ -389,7 +389,7 @@ pub(crate) async fn kubelet_metrics(
     health: &Health,
 ) -> Response<Body> {
     let (mut own, entries) = (MetricsPage::default(), pods.all());
-    let runtimes = Vec::from_iter(entries.iter().map(|entry| entry.view().runtime));
+    let runtimes = Vec::from_iter(entries.iter().map(|entry| entry.view().runtime.clone()));
     own.family(
         "kubelet_node_name",
         "Name of the node, in the node label. The value is always 1",

@@ -229,8 +229,7 @@ impl ProbeTask {
             let answer = Box::pin(self.deps.cri().exec_sync(&self.id, command.clone(), timeout)).await;
             return exec_result(answer, &command, timeout);
         }
-        let ips = self.entry.view().status.and_then(|s| s.pod_ip);
-        let ip = ips.unwrap_or_default();
+        let ip = self.entry.view().status.as_ref().and_then(|status| status.pod_ip.clone()).unwrap_or_default();
         if let Some(action) = &self.probe.http_get {
             let target = http::Target::of(&self.container, action, &ip)?;
             let options = http::RequestOptions { action, user_agent: &http::probe_user_agent(), timeout };

@@ -56,7 +56,7 @@ pub(crate) async fn running_pods(cri: &cri::Client, cgroups: &Cgroups, pods: &Po
     let mut stats: HashMap<String, ContainerStats> = listed.into_iter().filter_map(by_id).collect();
     add_cpu_rates(&mut stats, &mut CONTAINER_CPU_RATES.lock());
     let of_pod = |entry: Arc<PodEntry>| {
-        let (pod, runtime) = (entry.desired().pod, entry.view().runtime);
+        let (pod, runtime) = (entry.desired().pod, entry.view().runtime.clone());
         let sandbox = runtime.current_sandbox(spec::host_network(&pod)).cloned();
         let sample = |container: Container| Some(ContainerSample { stats: stats.remove(&container.id)?, container });
         let containers =
