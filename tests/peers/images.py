@@ -40,7 +40,8 @@ def served(megabytes: int) -> Iterator[str]:
     manifest["layers"].append(write_blob(manifest["layers"][0], layer.getvalue()))
     config["rootfs"]["diff_ids"].append(manifest["layers"][-1]["digest"])
     manifest["config"] = write_blob(manifest["config"], json.dumps(config).encode())
-    (LAYOUT / "index.json").write_text(json.dumps({"manifests": [write_blob(descriptor, json.dumps(manifest).encode())]}))
+    index = {"manifests": [write_blob(descriptor, json.dumps(manifest).encode())]}
+    (LAYOUT / "index.json").write_text(json.dumps(index))
     with measure.daemon(sys.executable, Path(__file__).parent.parent / "local/registry.py", LAYOUT, str(PORT)):
         measure.wait_until(lambda: measure.listens(PORT))
         yield f"localhost:{PORT}/random:{megabytes}"

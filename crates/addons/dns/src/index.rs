@@ -19,7 +19,7 @@ pub struct Index {
     namespaces: HashSet<String>,
     /// By namespace and name.
     services: HashMap<String, HashMap<String, Service>>,
-    /// How often each Service has an address, as a cluster IP or an endpoint.
+    /// The reverse index: a reference count for each cluster IP or endpoint address of a Service.
     addresses: BTreeMap<(IpAddr, Arc<Key>), usize>,
 }
 
@@ -90,7 +90,7 @@ impl Index {
         });
     }
 
-    /// Runs `replace`, which gives a Service the addresses `added`, and returns those that it took away.
+    /// Updates a Service and the reverse index. `replace` adds the addresses `added`, and returns the removed ones.
     fn change(&mut self, key: Key, added: BTreeSet<IpAddr>, replace: impl FnOnce(&mut Service) -> BTreeSet<IpAddr>) {
         let services = self.services.entry(key.namespace.clone()).or_default();
         let service = services.entry(key.name.clone()).or_default();

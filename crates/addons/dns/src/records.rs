@@ -54,7 +54,7 @@ impl Query<'_> {
     }
 }
 
-/// An address that a Service's names can lead to. `endpoint` is `None` for a cluster IP.
+/// An address that a Service's names resolve to. `endpoint` is `None` for a cluster IP.
 #[derive(Clone, Copy)]
 struct Target<'a> {
     ip: IpAddr,

@@ -1,4 +1,5 @@
-//! What DNS needs of a Service and its EndpointSlices. It is a small fraction of their size, and of their records'.
+//! The fields of a Service and its EndpointSlices that DNS records are built from.
+//! They use much less memory than the API objects or the records.
 
 use std::net::IpAddr;
 

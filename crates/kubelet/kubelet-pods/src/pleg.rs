@@ -191,7 +191,7 @@ async fn exit_state(cri: &cri::Client, id: &str) -> Option<(String, bool)> {
     Some((uid_of(&status.labels)?, status.state() != PodSandboxState::SandboxReady))
 }
 
-/// Wakes the workers that last saw something other than what the runtime lists.
+/// Wakes the pod workers whose cached sandbox and container states differ from the runtime's.
 async fn wake_changed_pods(cri: &cri::Client, metrics: &Metrics, pods: &Pods) -> cri::Result<()> {
     let began = Instant::now();
     let now = snapshot(cri).await;

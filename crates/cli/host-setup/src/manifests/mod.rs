@@ -159,7 +159,7 @@ fn apply(
 ) -> (Inventory, Vec<String>) {
     let (mut applied, mut errors) = (Inventory::new(), Vec::new());
     let mut results = Vec::new();
-    // An object may depend on earlier ones of other kinds, so only neighbors of one kind are applied concurrently.
+    // Objects can depend on earlier kinds, so only consecutive objects of one kind are applied concurrently.
     for run in manifest.objects.chunk_by(|(_, one), (_, other)| one["kind"] == other["kind"]) {
         let targets = Vec::from_iter(run.iter().zip(results.len()..).map(|((_, object), index)| {
             let path = applier.path(object)?;
