@@ -1,11 +1,13 @@
 """Builds the image nginx:debian from Debian's nginx program and a static busybox.
 
-nginx_image.py NGINX BUSYBOX DIR    writes the OCI layout DIR/oci, and the `docker save` archive DIR/docker.tar
+nginx_image.py NGINX BUSYBOX DIR [MEGABYTES...]
+Writes the OCI layout DIR/oci, and the `docker save` archive DIR/docker.tar. Each size adds a layer of random bytes.
 """
 
 import hashlib
 import io
 import json
+import os
 import platform
 import re
 import subprocess
@@ -19,7 +21,7 @@ events {}
 http { access_log /dev/stdout; server { listen 80; return 200 "Welcome to nginx!\\n"; } }
 """
 
-nginx, busybox, out = map(Path, sys.argv[1:])
+nginx, busybox, out = map(Path, sys.argv[1:4])
 
 
 def archive(entries):
@@ -58,17 +60,19 @@ layer = archive(
     | {"etc/passwd": b"root:x:0:0::/:/bin/sh\n", "etc/group": b"root:x:0:\n"}
 )
 (out / "oci/blobs/sha256").mkdir(parents=True)
-layers = [blob("layer.v1.tar", layer)]
+contents = [layer, *(archive({"random": os.urandom(int(size) * 1_000_000)}) for size in sys.argv[4:])]
+layers = [blob("layer.v1.tar", content) for content in contents]
 config = encode(
     {
         "architecture": {"x86_64": "amd64", "aarch64": "arm64"}[platform.machine()],
         "os": "linux",
         "config": {"Cmd": ["nginx"], "Env": ["PATH=/bin"]},
-        "rootfs": {"type": "layers", "diff_ids": [layers[0]["digest"]]},
+        "rootfs": {"type": "layers", "diff_ids": [each["digest"] for each in layers]},
     }
 )
 manifest = encode({"schemaVersion": 2, "config": blob("config.v1+json", config), "layers": layers})
 (out / "oci/index.json").write_bytes(encode({"schemaVersion": 2, "manifests": [blob("manifest.v1+json", manifest)]}))
 (out / "oci/oci-layout").write_bytes(encode({"imageLayoutVersion": "1.0.0"}))
-saved = encode([{"Config": "config.json", "Layers": ["1/layer.tar"], "RepoTags": ["nginx:debian"]}])
-(out / "docker.tar").write_bytes(archive({"1/layer.tar": layer, "config.json": config, "manifest.json": saved}))
+files = {f"{number}/layer.tar": content for number, content in enumerate(contents, 1)}
+saved = encode([{"Config": "config.json", "Layers": list(files), "RepoTags": ["nginx:debian"]}])
+(out / "docker.tar").write_bytes(archive(files | {"config.json": config, "manifest.json": saved}))
